@@ -2,8 +2,8 @@
 
 use twin_automation_engine::{Automation, Calls};
 use twin_changes::Changes;
-use twin_cluster::Fleet;
 use twin_cluster::feature::Features;
+use twin_cluster::{Fleet, GroupCredentials};
 use twin_content::Contents;
 use twin_content_delivery::ContentDelivery;
 use twin_health::Health;
@@ -24,6 +24,7 @@ pub(crate) fn features() -> Features {
         .with::<Ingest>()
         .with::<People>()
         .with::<Notification>()
+        .with::<GroupCredentials>()
 }
 
 #[cfg(test)]

@@ -112,6 +112,8 @@ impl ClusterFeature {
     pub const MANAGERS: Self = Self::named("managers");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");
+    /// Group keys and CAs that admit MQTT devices.
+    pub const GROUP_CREDENTIALS: Self = Self::named("group-credentials");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -1,4 +1,4 @@
-//! Reads the public key and the expiry of an X.509 certificate in DER, which webpki does not expose. Nothing is verified here.
+//! Reads the public key, the common name and the expiry of an X.509 certificate in DER, which webpki does not expose. Nothing is verified here.
 
 use twin_core::numbers::WallTime;
 use twin_core::time_text::parse_time;
@@ -7,10 +7,17 @@ use twin_core::time_text::parse_time;
 pub const NO_EXPIRY: WallTime = WallTime::new(253_402_300_799_000);
 
 const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+const OBJECT_IDENTIFIER: u8 = 0x06;
+const UTF8_STRING: u8 = 0x0c;
+const PRINTABLE_STRING: u8 = 0x13;
+const IA5_STRING: u8 = 0x16;
 const BIT_STRING: u8 = 0x03;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
+/// The object identifier 2.5.4.3.
+const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
 /// The first element: its tag, its contents, and the remaining bytes.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
@@ -58,6 +65,30 @@ pub fn subject_public_key_info(certificate: &[u8]) -> Option<&[u8]> {
     Some(&from_key[..from_key.len() - rest.len()])
 }
 
+/// The common name of a certificate's subject. Returns `None` if the certificate is malformed, or has no common name or several.
+pub fn common_name(certificate: &[u8]) -> Option<&str> {
+    let (_, from_subject) = inside(SEQUENCE, from_validity(certificate)?)?;
+    let (mut subject, _) = inside(SEQUENCE, from_subject)?;
+    let mut found = None;
+    while !subject.is_empty() {
+        let (mut attributes, rest) = inside(SET, subject)?;
+        subject = rest;
+        while !attributes.is_empty() {
+            let (attribute, rest) = inside(SEQUENCE, attributes)?;
+            attributes = rest;
+            let (kind, value) = inside(OBJECT_IDENTIFIER, attribute)?;
+            if kind != COMMON_NAME {
+                continue;
+            }
+            let (UTF8_STRING | PRINTABLE_STRING | IA5_STRING, name, _) = element(value)? else { return None };
+            if found.replace(name).is_some() {
+                return None;
+            }
+        }
+    }
+    str::from_utf8(found?).ok()
+}
+
 /// The signed fields of a certificate, from its validity on.
 fn from_validity(certificate: &[u8]) -> Option<&[u8]> {
     let (certificate, _) = inside(SEQUENCE, certificate)?;
@@ -102,6 +133,23 @@ mod tests {
         for text in ["", "Z", "261121142938", "26112114293Z", "261321142938Z", "2611211429380Z", "26112x142938Z"] {
             assert_eq!(ms(UTC_TIME, text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn the_common_name_is_read_only_if_there_is_exactly_one() {
+        let with = |attributes: &[(rcgen::DnType, &str)]| {
+            let mut params = rcgen::CertificateParams::default();
+            params.distinguished_name = rcgen::DistinguishedName::new();
+            for (kind, value) in attributes {
+                params.distinguished_name.push(kind.clone(), *value);
+            }
+            common_name(params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der()).map(str::to_owned)
+        };
+        let organisation = (rcgen::DnType::OrganizationName, "fridge-2");
+        let name = (rcgen::DnType::CommonName, "fridge-1");
+        assert_eq!(with(&[organisation.clone(), name.clone()]).as_deref(), Some("fridge-1"));
+        assert_eq!(with(&[organisation]), None);
+        assert_eq!(with(&[name, (rcgen::DnType::CustomDnType(vec![2, 5, 4, 3]), "fridge-2")]), None);
     }
 
     #[test]

@@ -6,7 +6,8 @@
 
 use std::fmt;
 
-use crate::ids::SiteId;
+use crate::id_pattern::{IdPattern, selects};
+use crate::ids::{DefinitionName, SiteId, TwinId};
 use crate::numbers::Incarnation;
 
 /// The means by which a device authenticates. A device has exactly one.
@@ -85,3 +86,44 @@ impl CredentialRegistration {
         self.reserved_for.is_some() || self.credentials != DeviceCredentials::default()
     }
 }
+
+/// The secret or trust anchor of a [`GroupCredential`].
+#[derive(Clone, PartialEq, Eq)]
+pub enum GroupProof {
+    /// A key. A device's key is the HMAC-SHA256 of its id under this key.
+    Key(Vec<u8>),
+    /// A CA's certificate in DER. A device's certificate has the device's id as its common name.
+    Authority(Vec<u8>),
+}
+
+/// Shows no secret.
+impl fmt::Debug for GroupProof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if matches!(self, Self::Key(_)) { "Key(..)" } else { "Authority(..)" })
+    }
+}
+
+/// A credential that admits many registered devices, like an enrolment group of Azure's Device Provisioning Service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupCredential {
+    /// The credential's name.
+    pub name: DefinitionName,
+    /// The group key or CA.
+    pub proof: GroupProof,
+    /// The ids that it admits.
+    pub ids: IdPattern,
+    /// The sites whose devices it admits; empty: all sites.
+    pub sites: Vec<SiteId>,
+}
+
+impl GroupCredential {
+    /// Is this device in the group? A box's twin never is.
+    pub fn covers(&self, device: &TwinId, site: &SiteId) -> bool {
+        !device.is_of_box_in(site)
+            && selects(Some(&self.ids), device, site)
+            && (self.sites.is_empty() || self.sites.contains(site))
+    }
+}
+
+/// A client certificate's common name and the SHA-256 of each group CA that has issued it, or the reason why none has.
+pub type IssuedCertificate = Result<(String, Vec<[u8; 32]>), String>;

@@ -97,7 +97,7 @@ impl Service<ServiceRequest> for AzureRouter {
 async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request: ServiceRequest) -> ServiceResponse {
     if let Some(service) = other_service(request.path()) {
         let detail = format!(
-            "{service} is not supported: connect the device directly, with the connection string that `twinctl azure device ID` prints"
+            "{service} is not supported over HTTPS: provision devices over MQTT, and import enrolment groups with `twinctl azure group put`"
         );
         let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
         return request.error_response(problem);

@@ -40,6 +40,11 @@ impl DeviceAuthentication {
                 return given.map(read).collect::<Result<_, _>>().map(|keys| Some(Self::Sas(keys)));
             }
             Some(named) if named.eq_ignore_ascii_case("none") => return Ok(None),
+            Some(named) if named.eq_ignore_ascii_case("certificateAuthority") => {
+                let detail = "authentication type \"certificateAuthority\" is not stored for a device: it can sign in only while a group \
+                              credential has its CA (`twinctl azure group put`)";
+                return Err(HttpProblem::rule("not-served", "/authentication/type", detail));
+            }
             other => {
                 let other = other.unwrap_or_default();
                 let detail = format!(

@@ -35,6 +35,9 @@ pub(crate) enum AzureCommand {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
+    /// Manage group keys and CAs, which admit many devices, like the enrolment groups of Azure's provisioning service.
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Rotate all device keys that are derived from the cluster's master key, for example after a leak.
     ///
     /// Devices with their own keys or a certificate are not affected. `twinctl device put ID` prints a device's new connection string.
@@ -42,5 +45,36 @@ pub(crate) enum AzureCommand {
         /// How long the old keys remain valid, such as 90s, 30m, 12h or 7d; 0s revokes them immediately.
         #[arg(long, value_name = "TIME", default_value = "1d", value_parser = seconds)]
         overlap: u64,
+    },
+}
+
+/// `twinctl azure group ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// Create or replace a group credential.
+    ///
+    /// It admits registered devices that have no keys or certificate of their own, and that no gateway serves.
+    Put {
+        /// The credential's name.
+        name: String,
+        /// The ids that it admits. `*` stands for any text and `{site}` for the device's site, as in 'fridge-{site}-*'.
+        #[arg(long, value_name = "PATTERN")]
+        ids: String,
+        /// Admit only the devices of this site; can be repeated [default: all sites]
+        #[arg(long, value_name = "SITE")]
+        site: Vec<String>,
+        /// A file with the group's key in base64, as Azure shows it.
+        #[arg(long, value_name = "FILE", required_unless_present = "ca", conflicts_with = "ca")]
+        key_file: Option<PathBuf>,
+        /// The certificate, in PEM or DER, of a root or intermediate CA. A device's certificate must have the device's id as its common name.
+        #[arg(long, value_name = "FILE")]
+        ca: Option<PathBuf>,
+    },
+    /// List the group credentials, without their keys.
+    List,
+    /// Delete a group credential, which closes its devices' connections.
+    Delete {
+        /// The credential's name.
+        name: String,
     },
 }

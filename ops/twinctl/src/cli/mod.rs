@@ -25,7 +25,7 @@ pub(crate) use automation::{
     AlarmArgs, AlarmCommand, DefinitionCommand, PointsArgs, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand,
 };
 pub(crate) use aws::AwsCommand;
-pub(crate) use azure::AzureCommand;
+pub(crate) use azure::{AzureCommand, GroupCommand};
 pub(crate) use backup::{BackupArgs, BackupFetchArgs};
 pub(crate) use behaviour::{BehaviourCommand, BehaviourTestArgs};
 pub(crate) use change::{ChangeCommand, ChangeStartArgs, DecimalMark};

@@ -87,6 +87,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             });
             output::line(&if output.json { line.to_string() } else { connection })
         }
+        AzureCommand::Group(command) => super::group_credentials::run(client, output, command),
         AzureCommand::RotateKeys { overlap } => {
             let body = json!({ "overlapSeconds": overlap });
             let answer =

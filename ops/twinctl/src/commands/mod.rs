@@ -24,6 +24,7 @@ mod devices;
 pub(crate) mod doctor;
 mod enrolment;
 mod gateway;
+mod group_credentials;
 mod history;
 mod id_list;
 mod list_item;

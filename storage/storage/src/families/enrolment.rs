@@ -1,6 +1,7 @@
-//! Invitations and accepted serial numbers of boxes, in the registry.
+//! Invitations and accepted serial numbers of boxes, and group credentials of MQTT devices, in the registry.
 //!
-//! Key: one byte for the type of row, then the SHA-256 of an invitation's secret, a serial number, or a gateway's key as in [`super::gateway`].
+//! Key: one byte for the type of row, then the SHA-256 of an invitation's secret, a serial number, a gateway's key as in [`super::gateway`],
+//! or a group credential's name.
 //! Key format version 1.
 
 use bytes::Bytes;
@@ -24,4 +25,9 @@ pub fn serial(serial: &str) -> Bytes {
 /// The row that names the serial number of a gateway's box.
 pub fn gateway(gateway: &GatewayId) -> Bytes {
     [RowType::BOX_GATEWAY.prefix, &super::gateway::key(gateway)[..]].concat().into()
+}
+
+/// The row of a group credential.
+pub fn group_credential(name: &str) -> Bytes {
+    [RowType::GROUP_CREDENTIAL.prefix, name.as_bytes()].concat().into()
 }

@@ -211,6 +211,8 @@ row_types! {
     KEPT_CALL = Self::automation("KeptCall", &[18], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CALLS);
     /// The unwatched twins of a site, with the times of their lapses.
     SITE_LAPSES = Self::automation("SiteLapses", &[96], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::COVERAGE);
+    /// A group key or CA that admits MQTT devices.
+    GROUP_CREDENTIAL = Self::enrolment("GroupCredential", &[4]).needing(ClusterFeature::GROUP_CREDENTIALS);
     /// A person, with sessions and sign-in codes.
     PERSON = Self::new("Person", Family::Person, RowOwner::Registry).needing(ClusterFeature::PEOPLE);
 }

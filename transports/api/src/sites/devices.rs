@@ -33,6 +33,33 @@ pub struct DeviceKeysRotated {
     pub old_keys_end_at: String,
 }
 
+/// A group key or CA that admits many MQTT devices. The key is never shown.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct GroupCredential {
+    /// The credential's name.
+    pub name: String,
+    /// `key` or `ca`.
+    pub kind: String,
+    /// The pattern of the ids that it admits.
+    pub ids: String,
+    /// The sites whose devices it admits; empty for all sites.
+    pub sites: Vec<String>,
+    /// The CA's common name.
+    pub ca_name: Option<String>,
+    /// When the CA expires, as an RFC 3339 timestamp.
+    pub ca_expires_at: Option<String>,
+}
+
+/// All group credentials.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct GroupCredentials {
+    /// The credentials, sorted by name.
+    pub credentials: Vec<GroupCredential>,
+}
+
 /// The credentials that a device authenticates with.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

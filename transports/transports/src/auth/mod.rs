@@ -12,6 +12,7 @@
 //! that the gateway holds the private key (`client_certificate.rs`). The node stores the SHA-256 of the public key, and
 //! only the gateway ever has a secret.
 
+mod authority;
 mod certificate;
 mod client_certificate;
 mod credentials;
@@ -21,6 +22,7 @@ mod identity;
 mod proof;
 mod secret;
 
+pub use authority::{authority_from_pem, describe_authority, verify_issued};
 pub use certificate::{
     CertificateError, CertificateKey, GatewayKey, Thumbprints, hex, read_certificate, read_certificate_pem,
 };

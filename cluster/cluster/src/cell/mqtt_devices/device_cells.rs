@@ -76,6 +76,17 @@ impl DeviceCells {
         check_open().map(|()| credentials)
     }
 
+    /// Makes this node the gateway of a site's MQTT devices, for a device that a group credential admits. Does nothing if an operator has
+    /// deleted that gateway, which locks the site's devices out.
+    pub async fn serve_site(&self, site: &SiteId) -> Result<(), Refusal> {
+        let cell = self.of_site(site).unwrap_or_else(|| self.own.clone());
+        let Some((name, product_key)) = &cell.node.options.mqtt_gateway else { return Ok(()) };
+        if cell.gateways.row(&GatewayId { site: site.clone(), name: name.clone() })?.is_none() {
+            cell.mqtt_devices().serve_mqtt_devices(site, name, product_key).await?;
+        }
+        Ok(())
+    }
+
     /// The site of a client of AWS's device shadows: see [`crate::MqttDevices::site_of_aws_client`].
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;

@@ -2,8 +2,10 @@
 
 mod aws_sessions;
 mod device_cells;
+mod group_credentials;
 mod registration;
 mod wills;
 
 pub use device_cells::DeviceCells;
+pub use group_credentials::GroupCredentials;
 pub use registration::{MqttDevice, MqttDevices};

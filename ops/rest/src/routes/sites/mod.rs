@@ -6,6 +6,7 @@ pub(crate) mod device_keys;
 pub(crate) mod device_lines;
 pub(crate) mod devices;
 pub(crate) mod gateways;
+pub(crate) mod group_credentials;
 pub(crate) mod list;
 pub(crate) mod mqtt_devices;
 pub(crate) mod place;
@@ -21,6 +22,7 @@ pub(crate) fn routes() -> Vec<Route> {
         device_keys::routes(),
         devices::routes(),
         gateways::routes(),
+        group_credentials::routes(),
         list::routes(),
         mqtt_devices::routes(),
         place::routes(),

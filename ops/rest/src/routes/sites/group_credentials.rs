@@ -1,0 +1,187 @@
+//! `/api/v1/group-credentials`: group keys and CAs that admit MQTT devices.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_api::sites as api;
+use twin_cluster::GroupCredentials;
+use twin_core::credentials::{GroupCredential, GroupProof};
+use twin_core::id_pattern::IdPattern;
+use twin_core::ids::SiteId;
+use twin_core::limits::GROUP_CREDENTIAL_SITES_MAX;
+use twin_core::numbers::WallTime;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Members, Value};
+use twin_mqtt::DeviceKey;
+use twin_transports::auth::{authority_from_pem, describe_authority};
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{definition_name, parse_site};
+use crate::route::routes;
+use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/group-credentials" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "listGroupCredentials",
+            summary = "Lists the group keys and CAs that admit MQTT devices, without the keys",
+            responses((status = 200, description = "The group credentials", body = api::GroupCredentials)),
+        )
+    }
+    PUT "/group-credentials/{name}" => put {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("storing a group credential (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "putGroupCredential",
+            summary = "Creates or replaces a group key or CA that admits MQTT devices",
+            description = "The credential admits registered devices that match it, have no credentials of their own, are not disabled, and \
+                           are not served by a gateway. Devices that it no longer admits are disconnected within seconds.",
+            params(("name" = String, Path, description = "The credential's name", pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]{1,64}$")),
+            request_body(content = PutBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The credential was replaced", body = api::GroupCredential),
+                (status = 201, description = "The credential was created", body = api::GroupCredential),
+                (status = 409, description = "A node runs a release without group credentials"),
+            ),
+        )
+    }
+    DELETE "/group-credentials/{name}" => delete {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("deleting a group credential (a retry gets 404)"),
+        openapi(
+            tag = "sites", operation_id = "deleteGroupCredential",
+            summary = "Deletes a group credential, and disconnects the devices that it has admitted",
+            params(("name" = String, Path, description = "The credential's name", pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]{1,64}$")),
+            responses(
+                (status = 204, description = "The credential was deleted"),
+                (status = 404, description = "There is no such credential"),
+            ),
+        )
+    }
+}
+
+/// The request body for a group credential. It needs either `key` or `ca`.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = GroupCredentialPut)]
+pub(crate) struct PutBody {
+    /// The ids that the credential admits. One `*` stands for any text, and one `{site}` for the device's site.
+    #[schema(min_length = 1)]
+    ids: String,
+    /// The sites whose devices it admits; all sites by default.
+    #[schema(max_items = 1000)]
+    sites: Option<Vec<String>>,
+    /// A group key of 16 to 64 bytes, in base64. A device's key is the HMAC-SHA256 of its id under this key.
+    key: Option<String>,
+    /// A CA's certificate as PEM. A device's certificate must have the device's id as its common name.
+    ca: Option<String>,
+}
+
+fn credentials(rest: &RestState) -> Result<GroupCredentials, HttpProblem> {
+    Ok(rest.cluster.cell()?.feature())
+}
+
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let credentials = credentials(&rest)?.list().await?.iter().map(described).collect();
+    json(StatusCode::OK, &api::GroupCredentials { credentials })
+}
+
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let name = definition_name(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["ids", "sites", "key", "ca"], "a group credential")?;
+    let credential =
+        GroupCredential { name, ids: ids(&given)?, sites: sites(&given)?, proof: proof(&given, rest.clock.wall())? };
+    let shown = described(&credential);
+    audit_detail(&request, format!("group {} for the ids {}", shown.kind, shown.ids));
+    let is_new = credentials(&rest)?.put(credential).await?;
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &shown)
+}
+
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let name = definition_name(&request)?;
+    if credentials(&rest)?.delete(name.clone()).await? {
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    Err(HttpProblem::new(
+        StatusCode::NOT_FOUND,
+        "group-credential-not-found",
+        format!("there is no group credential {name}"),
+    ))
+}
+
+fn ids(given: &Members) -> Result<IdPattern, HttpProblem> {
+    let Some(text) = given.get("ids").and_then(Value::as_str) else {
+        return Err(HttpProblem::rule("missing-member", "/ids", "ids is required: a pattern such as \"fridge-*\""));
+    };
+    match IdPattern::parse(text) {
+        Ok(pattern) if pattern.is_for_boxes() => Err("a group credential never admits the twin of a box".to_owned()),
+        parsed => parsed,
+    }
+    .map_err(|detail| HttpProblem::rule("bad-pattern", "/ids", detail))
+}
+
+fn sites(given: &Members) -> Result<Vec<SiteId>, HttpProblem> {
+    let refused = || {
+        let detail = format!("sites must be an array of at most {GROUP_CREDENTIAL_SITES_MAX} site ids");
+        HttpProblem::rule("bad-sites", "/sites", detail)
+    };
+    match given.get("sites") {
+        None | Some(Value::Null) => Ok(Vec::new()),
+        Some(Value::Array(sites)) if sites.len() <= GROUP_CREDENTIAL_SITES_MAX => sites
+            .iter()
+            .map(|site| parse_site(site.as_str().ok_or_else(refused)?).map_err(|problem| problem.at("/sites")))
+            .collect(),
+        Some(_) => Err(refused()),
+    }
+}
+
+fn proof(given: &Members, now: WallTime) -> Result<GroupProof, HttpProblem> {
+    let member = |name: &str| given.get(name).filter(|value| **value != Value::Null);
+    match (member("key"), member("ca")) {
+        (Some(key), None) => {
+            let key = key.as_str().and_then(DeviceKey::from_base64);
+            let key =
+                key.ok_or_else(|| HttpProblem::rule("bad-key", "/key", "key must be 16 to 64 bytes in base64"))?;
+            Ok(GroupProof::Key(key.into_bytes()))
+        }
+        (None, Some(pem)) => {
+            let authority = authority_from_pem(pem.as_str().unwrap_or_default())
+                .map_err(|error| HttpProblem::rule("bad-certificate", "/ca", error.to_string()))?;
+            match describe_authority(&authority) {
+                (_, Some(expiry)) if expiry <= now => Err(HttpProblem::rule(
+                    "certificate-expired",
+                    "/ca",
+                    format!("the CA expired at {}", rfc3339(expiry)),
+                )),
+                _ => Ok(GroupProof::Authority(authority)),
+            }
+        }
+        _ => Err(HttpProblem::rule("key-or-ca", "/key", "a group credential needs either key or ca")),
+    }
+}
+
+fn described(credential: &GroupCredential) -> api::GroupCredential {
+    let (kind, (ca_name, ca_expiry)) = match &credential.proof {
+        GroupProof::Key(_) => ("key", (None, None)),
+        GroupProof::Authority(authority) => ("ca", describe_authority(authority)),
+    };
+    api::GroupCredential {
+        name: credential.name.to_string(),
+        kind: kind.to_owned(),
+        ids: credential.ids.as_str().to_owned(),
+        sites: credential.sites.iter().map(ToString::to_string).collect(),
+        ca_name: ca_name.map(str::to_owned),
+        ca_expires_at: ca_expiry.map(rfc3339),
+    }
+}

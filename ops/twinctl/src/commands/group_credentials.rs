@@ -1,0 +1,63 @@
+//! `twinctl azure group`: group keys and CAs that admit MQTT devices.
+
+use std::path::Path;
+
+use serde_json::json;
+use twin_api::sites::{GroupCredential, GroupCredentials};
+use twin_client::{ApiPath, Method, Request};
+use twin_small_file::read_given_file;
+
+use super::{certificate_file, raw_items};
+use crate::cli::GroupCommand;
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::limits::CERTIFICATE_BYTES_MAX;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
+
+const PATH: &str = "group-credentials";
+
+/// Carries out `twinctl azure group ...`.
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: GroupCommand) -> Result<(), CommandError> {
+    match command {
+        GroupCommand::Put { name, ids, site, key_file, ca } => {
+            let key = key_file.as_deref().map(read_key).transpose()?;
+            let ca = ca.as_deref().map(certificate_file::read).transpose()?;
+            let body = json!({ "ids": ids, "sites": site, "key": key, "ca": ca });
+            let answer =
+                client.ask(Request::new(Method::PUT, ApiPath::new(PATH).segment(&name)?).json(body.to_string()))?;
+            if output.json { output::line(answer.body.trim_end()) } else { print_table(vec![answer.read()?]) }
+        }
+        GroupCommand::List => {
+            let answer = client.get(ApiPath::new(PATH))?;
+            if output.json {
+                return raw_items::print(&answer, "credentials");
+            }
+            print_table(answer.read::<GroupCredentials>()?.credentials)
+        }
+        GroupCommand::Delete { name } => {
+            client.ask(Request::new(Method::DELETE, ApiPath::new(PATH).segment(&name)?))?;
+            if output.json { Ok(()) } else { output::line(&format!("{}: deleted", printable(&name))) }
+        }
+    }
+}
+
+fn read_key(path: &Path) -> Result<String, CommandError> {
+    let failed = |what: String| CommandError::Usage(format!("key file {}: {what}", path.display()));
+    let bytes = read_given_file(path, CERTIFICATE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+    // A file that was given by mistake, such as a private key, must not leave this machine.
+    match str::from_utf8(&bytes).map(str::trim) {
+        Ok(key) if !key.contains(char::is_whitespace) => Ok(key.to_owned()),
+        _ => Err(failed("the file must contain only the key, in base64; no request was sent".to_owned())),
+    }
+}
+
+fn print_table(credentials: Vec<GroupCredential>) -> Result<(), CommandError> {
+    let mut table = TextTable::new(&["NAME", "KIND", "IDS", "SITES", "CA", "EXPIRES"]);
+    for GroupCredential { name, kind, ids, sites, ca_name, ca_expires_at } in credentials {
+        let sites = if sites.is_empty() { "all".to_owned() } else { sites.join(",") };
+        let [ca_name, ca_expires_at] = [ca_name, ca_expires_at].map(|text| text.unwrap_or_else(|| "-".to_owned()));
+        table.row([name, kind, ids, sites, ca_name, ca_expires_at]);
+    }
+    output::text(&table.render())
+}
