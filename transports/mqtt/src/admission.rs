@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use twin_core::credentials::DeviceCredentials;
-use twin_core::ids::TwinId;
+use twin_core::credentials::{DeviceCredentials, GroupCredential};
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_transports::server::SessionBackend;
 
-use crate::ended::{DISABLED, KEY_REPLACED, OTHER_CREDENTIALS, TOKEN_ENDED};
+use crate::ended::{DISABLED, GROUP_ENDED, KEY_REPLACED, OTHER_CREDENTIALS, TOKEN_ENDED};
+use crate::groups::GroupEvidence;
 use crate::keys::{DeviceKey, MasterKey};
 use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
 use crate::options::CredentialLookup;
@@ -24,9 +25,16 @@ pub(crate) struct LoginEvidence {
     pub(crate) credentials: DeviceCredentials,
     /// End of the token that the device showed.
     pub(crate) token_ends_at: Option<WallTime>,
+    /// The device's proof, if a group credential admits it rather than its own.
+    pub(crate) group: Option<GroupEvidence>,
 }
 
 impl LoginEvidence {
+    /// Has the group credential that admitted the device been deleted, or edited to exclude it?
+    fn has_lost_group(&self, groups: &[GroupCredential], device: &TwinId, site: &SiteId) -> bool {
+        self.group.as_ref().is_some_and(|evidence| !evidence.is_admitted(groups, device, site))
+    }
+
     /// Returns why the login is no longer valid; `None`: it still is.
     fn ended(
         &self,
@@ -63,9 +71,14 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
         for some in connected.chunks(ADMISSIONS_AT_ONCE) {
             let now = door.options.clock.wall();
             let master = (door.options.master_key)();
-            for (device, link) in some {
-                let ended =
-                    link.admission().and_then(|of| of.ended(device, &*door.options.certificates, master.as_ref(), now));
+            let groups = door.options.certificates.groups();
+            for (site, device, link) in some {
+                let Some(evidence) = link.admission() else { continue };
+                let has_lost_group =
+                    groups.as_ref().is_some_and(|groups| evidence.has_lost_group(groups, device, site));
+                let ended = evidence
+                    .ended(device, &*door.options.certificates, master.as_ref(), now)
+                    .or(has_lost_group.then_some(GROUP_ENDED));
                 if let Some(why) = ended {
                     link.end(why);
                 }
@@ -78,7 +91,6 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
 #[cfg(test)]
 mod tests {
     use twin_core::credentials::AuthenticationMethod;
-    use twin_core::ids::SiteId;
 
     use super::*;
 
@@ -102,7 +114,7 @@ mod tests {
     fn an_admission_ends_with_its_token_and_with_the_credentials_that_it_rests_on() {
         let (lamp, own) = (TwinId::new("lamp").unwrap(), DeviceCredentials::default());
         let why = |token_ends_at, registered| {
-            let admission = LoginEvidence { key: None, credentials: own.clone(), token_ends_at };
+            let admission = LoginEvidence { key: None, credentials: own.clone(), token_ends_at, group: None };
             admission.ended(&lamp, &Registered(registered), None, WallTime::new(100))
         };
         assert_eq!((why(None, Some(own.clone())), why(Some(WallTime::new(101)), None)), (None, None));
@@ -112,7 +124,7 @@ mod tests {
         assert!(why(None, Some(other)).unwrap().contains("credentials have changed"));
         let (old, new) = ([1; 32], [2; 32]);
         let key = Some(MasterKey::new(&old).device(&lamp));
-        let admission = LoginEvidence { key, credentials: own.clone(), token_ends_at: None };
+        let admission = LoginEvidence { key, credentials: own.clone(), token_ends_at: None, group: None };
         let rotated = |former| {
             let master = MasterKey::new(&new).beside(former);
             admission.ended(&lamp, &Registered(Some(own.clone())), Some(&master), WallTime::new(100))

@@ -23,6 +23,9 @@ pub(crate) const DISABLED: &str = "the device is disabled";
 /// Reason for closing a connection whose device was registered with other credentials.
 pub(crate) const OTHER_CREDENTIALS: &str = "the device's credentials have changed";
 
+/// Reason for closing a connection whose group credential was deleted, or edited to exclude the device.
+pub(crate) const GROUP_ENDED: &str = "the device's group credential no longer admits it";
+
 /// Why a session is over.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DisconnectReason {
@@ -49,6 +52,6 @@ pub(crate) enum DisconnectReason {
 impl DisconnectReason {
     /// Whether the node closed the connection because it would not let the device in any more.
     pub(crate) fn is_login_ended(&self) -> bool {
-        matches!(self, Self::Closed(why) if [TOKEN_ENDED, KEY_REPLACED, DISABLED, OTHER_CREDENTIALS].contains(&why.as_str()))
+        matches!(self, Self::Closed(why) if [TOKEN_ENDED, KEY_REPLACED, DISABLED, OTHER_CREDENTIALS, GROUP_ENDED].contains(&why.as_str()))
     }
 }

@@ -88,12 +88,19 @@ pub(crate) enum TokenError {
     Signature,
     #[error("the token has expired according to this node's clock")]
     Ended,
+    #[error("the password is not the device's key")]
+    Password,
 }
 
 impl DeviceKey {
     /// Decodes a key made elsewhere, in the Base64 of connection strings. `None` if it is not Base64, or is shorter or longer than Azure's keys.
     pub fn from_base64(text: &str) -> Option<Self> {
         STANDARD.decode(text).ok().filter(|key| KEY_BYTES.contains(&key.len())).map(Self)
+    }
+
+    /// Derives a device's key from a group key.
+    pub(crate) fn of_group(group_key: &[u8], device: &TwinId) -> Self {
+        derived(&hmac::Key::new(hmac::HMAC_SHA256, group_key), device)
     }
 
     /// The key's raw bytes.
@@ -117,13 +124,27 @@ impl DeviceKey {
     /// The host of its resource may be any. A device that had its key elsewhere may go on signing for that service, and which names a node has
     /// is not known to the one that looks at the token.
     pub(crate) fn check_token(&self, token: &str, device: &TwinId, now: WallTime) -> Result<(), TokenError> {
+        self.check_token_of("/devices/", token, device, now)
+    }
+
+    /// Checks a token like [`Self::check_token`], for the provisioning service.
+    pub(crate) fn check_registration_token(
+        &self,
+        token: &str,
+        device: &TwinId,
+        now: WallTime,
+    ) -> Result<(), TokenError> {
+        self.check_token_of("/registrations/", token, device, now)
+    }
+
+    fn check_token_of(&self, collection: &str, token: &str, device: &TwinId, now: WallTime) -> Result<(), TokenError> {
         let token = SasToken::parse(token).ok_or(TokenError::Form)?;
         if !token.is_signed_by(&self.0) {
             return Err(TokenError::Signature);
         }
         // Some SDKs encode the id by itself, and then the whole resource with it.
         let is_named = |named: &str| named == device.as_str() || url_decoded(named).as_deref() == Some(device.as_str());
-        let is_of_device = token.resource().split_once("/devices/").is_some_and(|(_, named)| is_named(named));
+        let is_of_device = token.resource().split_once(collection).is_some_and(|(_, named)| is_named(named));
         match (is_of_device, token.has_ended(now)) {
             (false, _) => Err(TokenError::Device),
             (true, true) => Err(TokenError::Ended),

@@ -81,6 +81,14 @@ pub const CLIENT_ID_BYTES_MAX: usize = 128;
 pub const CERTIFICATE_CLIENTS_MAX: usize = DEVICES_MAX / 4;
 /// Topic filters of a connection of an AWS client. AWS's bound.
 pub const CLIENT_FILTERS_MAX: usize = 50;
+/// Longest topic or filter of an AWS client. AWS's limit.
+pub const CLIENT_TOPIC_BYTES_MAX: usize = 256;
+/// Longest name of a shadow. AWS's limit.
+pub const SHADOW_NAME_BYTES_MAX: usize = 64;
+/// Attempts to commit a job's status. One fails only if another client has written the twin between the read and the write.
+pub const JOB_UPDATE_ATTEMPTS_MAX: usize = 8;
+/// Lifetime of a connection to the provisioning service, which needs only one request.
+pub const PROVISIONING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest `clientToken` of a request to an AWS shadow. AWS's bound.
 pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;
 /// Waiting for the system to accept; a fleet comes at once when a node restarts. Linux keeps no more unless it is set otherwise.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt_proto::QoS;
-use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials, IssuedCertificate};
 use twin_core::ids::TwinId;
 use twin_core::limits::NOTE_BYTES_MAX;
 use twin_core::numbers::WallTime;
@@ -11,10 +11,12 @@ use twin_core::time_text::rfc3339;
 use twin_transports::auth::CertificateKey;
 
 use crate::admission::LoginEvidence;
+use crate::groups::{self, GroupEvidence};
 use crate::keys::{DeviceKey, MasterKey, TokenError};
 use crate::limits::KEEP_ALIVE_MAX;
 use crate::options::CredentialLookup;
 use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
+use crate::provisioning::registration_id;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
 use crate::will::last_message;
@@ -34,6 +36,8 @@ pub(crate) enum TopicDialect {
 pub(crate) struct DeviceLogin {
     pub(crate) device: TwinId,
     pub(crate) dialect: TopicDialect,
+    /// The device has connected to Azure's provisioning service, and only asks for its hub.
+    pub(crate) is_provisioning: bool,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
     /// The device's will, to one of its plain topics in either dialect.
@@ -60,10 +64,29 @@ pub(crate) struct ConnectRefusal {
 pub(crate) struct LoginContext<'a> {
     pub(crate) keys: Option<MasterKey>,
     pub(crate) certificates: &'a dyn CredentialLookup,
+    /// See [`TlsClient::issued`](crate::TlsClient::issued).
+    pub(crate) issued: Option<&'a IssuedCertificate>,
     pub(crate) now: WallTime,
 }
 
 impl LoginContext<'_> {
+    /// Checks a certificate against the device's own credentials or, if it has none, against the group CAs.
+    fn certificate_evidence(
+        &self,
+        device: &TwinId,
+        shown: CertificateKey,
+        registered: &AuthenticationMethod,
+    ) -> Result<Option<GroupEvidence>, String> {
+        let (AuthenticationMethod::DerivedKey, Some(issued)) = (registered, self.issued) else {
+            return self.check_certificate(shown, registered).map(|()| None);
+        };
+        let (name, authorities) = issued.clone()?;
+        if name != device.as_str() {
+            return Err(format!("the certificate's common name {name:?} is not the device's id"));
+        }
+        Ok(Some(GroupEvidence::Authorities(authorities)))
+    }
+
     fn check_certificate(&self, shown: CertificateKey, registered: &AuthenticationMethod) -> Result<(), String> {
         let is_its = match registered {
             AuthenticationMethod::Certificate(sha256) => *sha256 == shown.sha256,
@@ -96,21 +119,10 @@ pub(crate) fn login(
     known: &LoginContext<'_>,
 ) -> Result<DeviceLogin, ConnectRefusal> {
     let user = connect.user.as_deref().unwrap_or_default();
-    let (dialect, id) = match user.split_once('/') {
-        Some((_, rest)) => (TopicDialect::Azure, rest.split_once('/').map_or(rest, |(device, _)| device)),
-        None => (TopicDialect::Plain, user),
-    };
+    let (dialect, id) = claimed_device(user);
+    let is_provisioning = registration_id(user).is_some();
     let refused = |denial, why: String| ConnectRefusal { denial, device: id.chars().take(128).collect(), why };
     let unauthorized = |why: String| refused(ConnackFailure::Unauthorized, why);
-    if let Some(id) = registration(user) {
-        let why = "Azure's Device Provisioning Service is not supported: configure the device with the connection string that \
-             `twinctl azure device` prints";
-        return Err(ConnectRefusal {
-            denial: ConnackFailure::Identifier,
-            device: id.chars().take(128).collect(),
-            why: why.to_owned(),
-        });
-    }
     let device = TwinId::new(id)
         .map_err(|error| refused(ConnackFailure::Identifier, format!("invalid user name {user:?}: {error}")))?;
     if dialect == TopicDialect::Azure && *connect.client_id != *id {
@@ -137,49 +149,68 @@ pub(crate) fn login(
             unauthorized(format!("the will message is invalid, and could never be published: {refusal}"))
         })?;
     }
-    let Some(master) = &known.keys else {
-        return Err(unauthorized("no device has been registered for MQTT yet".to_owned()));
-    };
-    let credentials = known.certificates.of_device(&device);
-    let credentials = credentials.ok_or_else(|| {
-        refused(ConnackFailure::Unavailable, "the device's keys are temporarily unavailable".to_owned())
-    })?;
+    let unavailable =
+        || refused(ConnackFailure::Unavailable, "the device's keys are temporarily unavailable".to_owned());
+    let credentials = known.certificates.of_device(&device).ok_or_else(unavailable)?;
     let DeviceCredentials { proof, is_disabled } = &credentials;
     let password = connect.password.as_deref().unwrap_or_default();
     let token = std::str::from_utf8(password).unwrap_or_default();
-    let keys = master.accepted_keys_of(&device, proof);
+    let check = |key: &DeviceKey| {
+        if is_provisioning {
+            key.check_registration_token(token, &device, known.now)
+        } else if dialect == TopicDialect::Azure || token.starts_with(crate::sas::SCHEME) {
+            key.check_token(token, &device, known.now)
+        } else if key.is(password) {
+            Ok(())
+        } else {
+            Err(TokenError::Password)
+        }
+    };
+    let mut key = None;
+    let mut group = None;
     if let Some(certificate) = certificate.filter(|_| password.is_empty()) {
-        known.check_certificate(certificate, proof).map_err(unauthorized)?;
+        group = known.certificate_evidence(&device, certificate, proof).map_err(unauthorized)?;
     } else if proof.is_certificate() {
         return Err(unauthorized(
             "the device must authenticate with its certificate; its key is no longer accepted".to_owned(),
         ));
-    } else if dialect == TopicDialect::Azure || token.starts_with("SharedAccessSignature ") {
-        let checked = keys.iter().map(|key| key.check_token(token, &device, known.now));
-        // What is wrong with a token says the key that signed it.
-        let checked = checked.reduce(|one, other| if one == Err(TokenError::Signature) { other } else { one });
-        checked.unwrap_or(Err(TokenError::Signature)).map_err(|error| unauthorized(error.to_string()))?;
-    } else if !keys.iter().any(|key| key.is(password)) {
-        return Err(unauthorized("the password is not the device's key".to_owned()));
+    } else {
+        let mut keys = known.keys.as_ref().map(|master| master.accepted_keys_of(&device, proof)).unwrap_or_default();
+        key = keys.iter().find(|key| check(key).is_ok()).cloned();
+        // A group key admits only devices without credentials of their own.
+        if key.is_none() && *proof == AuthenticationMethod::DerivedKey {
+            let group_keys = groups::keys_of(&known.certificates.groups().ok_or_else(unavailable)?, &device);
+            group = group_keys.iter().find(|key| check(key).is_ok()).cloned().map(GroupEvidence::Key);
+            keys.extend(group_keys);
+        }
+        if key.is_none() && group.is_none() {
+            // Only the key that has signed the token can tell what else is wrong with it.
+            let errors = keys.iter().filter_map(|key| check(key).err());
+            let error = errors.reduce(|one, other| if one == TokenError::Signature { other } else { one });
+            return Err(unauthorized(
+                error
+                    .map_or_else(|| "no device has been registered for MQTT yet".to_owned(), |error| error.to_string()),
+            ));
+        }
     }
-    // Behind the check: a stranger does not learn it.
+    // Checked last, so that an unauthenticated client does not learn it.
     if *is_disabled {
         return Err(unauthorized("the device is disabled".to_owned()));
     }
     let token_ends_at = SasToken::parse(token).map(|token| token.ends_at());
-    // None where a certificate was shown.
-    let shows = |key: &DeviceKey| key.is(password) || key.check_token(token, &device, known.now).is_ok();
-    let admission = LoginEvidence { key: keys.into_iter().find(shows), credentials, token_ends_at };
+    let admission = LoginEvidence { key, credentials, token_ends_at, group };
     let silence_max = silence_max(connect, Duration::ZERO);
     let model_id = model_id(user);
-    Ok(DeviceLogin { device, dialect, clean: connect.clean, will, silence_max, admission, model_id })
+    Ok(DeviceLogin { device, dialect, is_provisioning, clean: connect.clean, will, silence_max, admission, model_id })
 }
 
-/// Whom a user name wants to register that is meant for Azure's Device Provisioning Service: `{scope}/registrations/{id}/api-version=...`.
-fn registration(user: &str) -> Option<&str> {
-    let (_, rest) = user.split_once('/')?;
-    let (id, rest) = rest.strip_prefix("registrations/")?.split_once('/')?;
-    rest.trim_start_matches('?').starts_with("api-version=").then_some(id)
+/// The dialect and the device id in a user name.
+pub(crate) fn claimed_device(user: &str) -> (TopicDialect, &str) {
+    match (registration_id(user), user.split_once('/')) {
+        (Some(id), _) => (TopicDialect::Azure, id),
+        (None, Some((_, rest))) => (TopicDialect::Azure, rest.split_once('/').map_or(rest, |(device, _)| device)),
+        (None, None) => (TopicDialect::Plain, user),
+    }
 }
 
 /// The model that a user name of Azure's names. What is too long is none.
@@ -241,7 +272,12 @@ mod tests {
     }
 
     fn known() -> LoginContext<'static> {
-        LoginContext { keys: Some(MasterKey::new(&[7; 32])), certificates: &Lamp, now: WallTime::new(1000) }
+        LoginContext {
+            issued: None,
+            keys: Some(MasterKey::new(&[7; 32])),
+            certificates: &Lamp,
+            now: WallTime::new(1000),
+        }
     }
 
     #[test]
@@ -291,17 +327,9 @@ mod tests {
     }
 
     #[test]
-    fn the_model_of_a_device_is_read_and_the_provisioning_service_is_refused_by_name() {
+    fn the_model_id_is_read_from_the_user_name() {
         let user = "hub/lamp-7/?api-version=2021-04-12&DeviceClientType=py&model-id=dtmi%3Aexample%3ALamp%3B1";
         assert_eq!((&*model_id(user), &*model_id("lamp-7")), ("dtmi:example:Lamp;1", ""));
-        for (user, of) in [
-            ("0ne0000/registrations/lamp-7/api-version=2019-03-31&ClientVersion=x", "lamp-7"),
-            ("0ne0000/registrations/lamp-7/?api-version=2019-03-31", "lamp-7"),
-        ] {
-            let refused = login(&connect(user, of, "x"), None, &known()).unwrap_err();
-            assert!(refused.why.contains("Provisioning") && refused.device == of, "{refused:?}");
-        }
-        assert_eq!(registration("hub/registrations/?api-version=2021-04-12"), None, "a device may have that name");
     }
 
     #[test]

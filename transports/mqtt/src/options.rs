@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use twin_core::clock::Clock;
-use twin_core::credentials::DeviceCredentials;
+use twin_core::credentials::{DeviceCredentials, GroupCredential, IssuedCertificate};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{OwnerClock, WallTime};
 use twin_core::refusal::Refusal;
@@ -57,6 +57,16 @@ pub enum MqttIncident {
 pub trait CredentialLookup: Send + Sync {
     /// A device's credentials; `None` if they cannot be read now.
     fn of_device(&self, device: &TwinId) -> Option<DeviceCredentials>;
+
+    /// The group credentials; `None` if they cannot be read now.
+    fn groups(&self) -> Option<Vec<GroupCredential>> {
+        Some(Vec::new())
+    }
+
+    /// Prepares a site for its first MQTT device, which a group credential has admitted without an individual registration.
+    fn serve_site(&self, _site: &SiteId) -> BoxedFuture<Result<(), Refusal>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// The site of a client of AWS's shadows, by the SHA-256 of its certificate's public key; `None`: the certificate is none's, or there is
     /// nothing more that it might touch.
@@ -120,6 +130,10 @@ pub struct TlsClient {
     pub certificate: Option<CertificateKey>,
     /// The protocol that was agreed on by ALPN.
     pub alpn: Option<Vec<u8>>,
+    /// The result of verifying the certificate against the group CAs; `None` without a certificate or such a CA.
+    pub issued: Option<IssuedCertificate>,
+    /// The host name that the client asked for (SNI).
+    pub server_name: Option<String>,
 }
 
 /// A boxed future that can be sent between threads.
@@ -204,6 +218,8 @@ pub struct MqttOptions {
     /// TLS configuration, from
     /// [`NodeCertificates::mqtt_server_config`](twin_transports::tls::NodeCertificates::mqtt_server_config).
     pub tls: rustls::ServerConfig,
+    /// The host name that provisioning assigns devices to; `None`: the name that the device asked for, or `localhost`.
+    pub hub_name: Option<String>,
     /// The key that devices' keys are derived from; `None` as long as there is none.
     pub master_key: Arc<dyn Fn() -> Option<MasterKey> + Send + Sync>,
     /// Whom a certificate stands for.

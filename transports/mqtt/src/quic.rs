@@ -14,7 +14,7 @@ use twin_transports::server::SessionBackend;
 
 use crate::limits::{CONNECT_TIMEOUT, LEAVE_TIMEOUT};
 use crate::options::TlsClient;
-use crate::serve::{MqttServerState, PreLoginConnection, shown};
+use crate::serve::{MqttServerState, PreLoginConnection};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::{PreLoginLimiter, PreLoginSlot};
 
@@ -87,16 +87,16 @@ impl<B: SessionBackend> MqttServerState<B> {
             Err(_) => return,
         };
         let stream = Box::new(tokio::io::join(recv, send));
-        let client = client(&connection, peer);
+        let client = self.quic_client(&connection, peer);
         self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
         // The last words get lost where the connection ends with the stream. The client closes it when it has read them.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;
     }
-}
 
-fn client(connection: &Connection, addr: SocketAddr) -> TlsClient {
-    let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
-    let alpn = agreed.and_then(|agreed| agreed.protocol);
-    TlsClient { addr, certificate: shown(chain.as_ref().map(|chain| chain.as_slice())), alpn }
+    fn quic_client(&self, connection: &Connection, addr: SocketAddr) -> TlsClient {
+        let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+        let (alpn, server_name) = agreed.map(|agreed| (agreed.protocol, agreed.server_name)).unwrap_or_default();
+        self.tls_client(addr, &chain.unwrap_or_default(), alpn, server_name)
+    }
 }

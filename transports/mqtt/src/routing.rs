@@ -8,6 +8,7 @@ use twin_transports::auth::CertificateKey;
 use twin_transports::server::SessionBackend;
 
 use crate::aws;
+use crate::login::claimed_device;
 use crate::options::{ClaimedIdentity, DeviceRouting};
 use crate::packet::{ClientPacket, ConnectPacket};
 use crate::serve::MqttServerState;
@@ -18,9 +19,7 @@ fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option
     if aws::is_client(connect, certificate) {
         return certificate.map(|key| ClaimedIdentity::Client(key.sha256));
     }
-    let user = connect.user.as_deref()?;
-    // As in `login`: Azure's have the device behind the host.
-    let id = user.split_once('/').map_or(user, |(_, rest)| rest.split_once('/').map_or(rest, |(device, _)| device));
+    let (_, id) = claimed_device(connect.user.as_deref()?);
     TwinId::new(id).ok().map(ClaimedIdentity::Device)
 }
 
@@ -63,6 +62,7 @@ mod tests {
         assert_eq!(whose(&connect(Some("lamp")), None), lamp());
         assert_eq!(whose(&connect(Some("lamp")), certificate), lamp());
         assert_eq!(whose(&connect(Some("hub.example/lamp/?api-version=2021-04-12")), None), lamp());
+        assert_eq!(whose(&connect(Some("0ne0/registrations/lamp/api-version=2019-03-31")), None), lamp());
         assert_eq!(whose(&connect(Some("?SDK=Python")), certificate), Some(ClaimedIdentity::Client([7; 32])));
         assert_eq!(whose(&connect(None), certificate), Some(ClaimedIdentity::Client([7; 32])));
         assert_eq!((whose(&connect(None), None), whose(&connect(Some("a b")), None)), (None, None));

@@ -74,7 +74,8 @@ pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Sen
     let sender = site.sender(&link);
     let asking = TwinCommandSender { backend, device: lamp.clone(), link, sender };
     let silence_max = Duration::from_secs(60);
-    let admission = LoginEvidence { key: None, credentials: DeviceCredentials::default(), token_ends_at: None };
+    let admission =
+        LoginEvidence { key: None, credentials: DeviceCredentials::default(), token_ends_at: None, group: None };
     let login = DeviceLogin {
         device: lamp,
         dialect: TopicDialect::Plain,
@@ -82,6 +83,7 @@ pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Sen
         will,
         silence_max,
         admission,
+        is_provisioning: false,
         model_id: String::new(),
     };
     let clock = Arc::new(ManualClock::new(WallTime::new(0)));

@@ -17,11 +17,10 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewAudience};
-use twin_transports::auth::{CertificateKey, read_certificate};
+use twin_transports::auth::read_certificate;
 use twin_transports::link::ByteStream;
 use twin_transports::server::SessionBackend;
 
-use crate::aws;
 use crate::commands::{TwinCommandSender, unexpected};
 use crate::disconnect::SiteDeviceGuard;
 use crate::ended::{DisconnectReason, REPLACED};
@@ -33,12 +32,13 @@ use crate::login::{ConnectRefusal, DeviceLogin, LoginContext, login};
 use crate::options::{DeviceRouting, MqttIncident, MqttOptions, ServeHttp, TlsClient};
 use crate::packet::{ClientPacket, ConnackFailure, ConnectPacket};
 use crate::session::DeviceSession;
-use crate::site::SiteGateways;
+use crate::site::{SiteGateway, SiteGateways};
 use crate::slots::{ClientSlots, RejectionReason};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::PreLoginSlot;
 use crate::websocket::{self, SniffedConnection};
 use crate::wire::PacketStream;
+use crate::{aws, groups, provisioning};
 
 /// The state that all connections share.
 pub(crate) struct MqttServerState<B: SessionBackend> {
@@ -103,11 +103,9 @@ impl<B: SessionBackend> MqttServerState<B> {
             Err(_) => return,
         };
         let tls = stream.get_ref().1;
-        let client = TlsClient {
-            addr: peer,
-            certificate: shown(tls.peer_certificates()),
-            alpn: tls.alpn_protocol().map(<[u8]>::to_vec),
-        };
+        let alpn = tls.alpn_protocol().map(<[u8]>::to_vec);
+        let server_name = tls.server_name().map(str::to_owned);
+        let client = self.tls_client(peer, tls.peer_certificates().unwrap_or_default(), alpn, server_name);
         let stream: Box<dyn ByteStream> = match &port.http {
             Some(serve) if matches!(client.alpn.as_deref(), None | Some(b"http/1.1")) => {
                 let opened = tokio::select! {
@@ -127,6 +125,20 @@ impl<B: SessionBackend> MqttServerState<B> {
             _ => Box::new(stream),
         };
         self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
+    }
+
+    /// Describes a client after its handshake. The first certificate of `chain` is the client's own.
+    pub(crate) fn tls_client(
+        &self,
+        addr: SocketAddr,
+        chain: &[CertificateDer<'_>],
+        alpn: Option<Vec<u8>>,
+        server_name: Option<String>,
+    ) -> TlsClient {
+        let certificate = chain.first().and_then(|own| read_certificate(own).ok());
+        let groups = certificate.and_then(|_| self.options.certificates.groups());
+        let issued = groups.and_then(|groups| groups::verify_chain(&groups, chain, self.options.clock.wall()));
+        TlsClient { addr, certificate, alpn, issued, server_name }
     }
 
     /// Serves a client, from its CONNECT on, until its connection ends.
@@ -159,18 +171,25 @@ impl<B: SessionBackend> MqttServerState<B> {
         };
         let device = login.device.clone();
         let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
-        let (entered, view) = match self.enter(&login, peer).await {
+        let entered = match self.admit(&login).await {
+            Ok((site, _)) if login.is_provisioning => {
+                let hub = self.options.hub_name.as_deref().or(client.server_name.as_deref()).unwrap_or("localhost");
+                let audit = |how: &str| self.backend.device_message_refused(site.gateway(), device.as_str(), how);
+                let ended = provisioning::serve(&mut wire, &device, hub, audit).await;
+                return tracing::info!(%device, %peer, hub, reason = %ended, "provisioning connection ended");
+            }
+            Ok((site, view)) => match self.enter(&login, site, peer).await {
+                Ok(entered) => Ok((entered, view)),
+                Err(refusal) => Err(refused(&device, &refusal)),
+            },
+            Err(refusal) => Err(refusal),
+        };
+        let (entered, view) = match entered {
             Ok(entered) => entered,
-            Err(refusal) => {
-                let denial = match &refusal {
-                    Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
-                    _ => ConnackFailure::Unavailable,
-                };
-                tracing::info!(%device, %peer, %refusal, "MQTT device connection refused");
+            Err(ConnectRefusal { denial, device, why }) => {
+                tracing::info!(%device, %peer, refusal = %why, "MQTT device connection refused");
                 self.count(denial);
                 if denial == ConnackFailure::Unauthorized {
-                    let device = device.to_string();
-                    let why = refusal.to_string();
                     (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
                 }
                 return wire.deny(denial).await;
@@ -207,9 +226,10 @@ impl<B: SessionBackend> MqttServerState<B> {
     async fn sign_in<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut PacketStream<S>,
-        &TlsClient { addr: peer, certificate, .. }: &TlsClient,
+        client: &TlsClient,
         nodes: &dyn DeviceRouting,
     ) -> Option<AuthenticatedClient> {
+        let peer = client.addr;
         let connect = match wire.take() {
             Ok(Some(ClientPacket::Connect(connect))) => connect,
             Err(FrameError::Malformed(Error::InvalidProtocol(..))) => {
@@ -230,7 +250,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             wire.deny(ConnackFailure::Exchange).await;
             return None;
         }
-        let mut signed_in = self.look_up(&connect, certificate, peer);
+        let mut signed_in = self.look_up(&connect, client);
         if matches!(&signed_in, Err(refused) if refused.denial == ConnackFailure::Unauthorized) {
             if let Err(refusal) = nodes.committed_before().await {
                 tracing::debug!(%peer, %refusal, "MQTT authentication is temporarily unavailable");
@@ -238,7 +258,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                 wire.deny(ConnackFailure::Unavailable).await;
                 return None;
             }
-            signed_in = self.look_up(&connect, certificate, peer);
+            signed_in = self.look_up(&connect, client);
         }
         match signed_in {
             Ok(signed_in) => {
@@ -255,15 +275,12 @@ impl<B: SessionBackend> MqttServerState<B> {
     }
 
     /// Whom a CONNECT comes from, by what is registered as far as this node knows.
-    fn look_up(
-        &self,
-        connect: &ConnectPacket,
-        certificate: Option<CertificateKey>,
-        peer: SocketAddr,
-    ) -> Result<AuthenticatedClient, ConnectRefusal> {
+    fn look_up(&self, connect: &ConnectPacket, client: &TlsClient) -> Result<AuthenticatedClient, ConnectRefusal> {
+        let TlsClient { addr: peer, certificate, .. } = *client;
         let known = LoginContext {
             keys: (self.options.master_key)(),
             certificates: &*self.options.certificates,
+            issued: client.issued.as_ref(),
             now: self.options.clock.wall(),
         };
         if aws::is_client(connect, certificate) {
@@ -303,19 +320,39 @@ impl<B: SessionBackend> MqttServerState<B> {
         tracing::debug!(%peer, "dropped an unauthenticated MQTT connection to make room for a new one");
     }
 
-    /// Finds the device's site, and attaches the device through this connection.
-    async fn enter(&self, login: &DeviceLogin, peer: SocketAddr) -> Result<(SiteDeviceGuard<B>, TwinView), Refusal> {
-        let device = login.device.clone();
-        let view = self.view(&device).await?;
-        let office = view.office().ok().flatten();
-        let office = office.ok_or_else(|| Refusal::Invalid {
-            message: "internal error: the twin was read without its site".to_owned(),
+    /// Checks that an authenticated device is registered and, with a group credential, that it is in the group. Returns its site and twin.
+    async fn admit(&self, login: &DeviceLogin) -> Result<(Arc<SiteGateway>, TwinView), ConnectRefusal> {
+        let device = &login.device;
+        let failed = |refusal: Refusal| refused(device, &refusal);
+        let view = self.view(device).await.map_err(failed)?;
+        let office = view.office().ok().flatten().ok_or_else(|| {
+            failed(Refusal::Invalid { message: "internal error: the twin was read without its site".to_owned() })
         })?;
-        let site = self.sites.open(&office.site, self.addr).await?;
+        if let Some(evidence) = &login.admission.group {
+            let credentials = &self.options.certificates;
+            let checked = evidence.check(&credentials.groups().unwrap_or_default(), device, &office);
+            checked.map_err(|why| ConnectRefusal {
+                denial: ConnackFailure::Unauthorized,
+                device: device.to_string(),
+                why,
+            })?;
+            credentials.serve_site(&office.site).await.map_err(failed)?;
+        }
+        Ok((self.sites.open(&office.site, self.addr).await.map_err(failed)?, view))
+    }
+
+    /// Attaches the device through this connection.
+    async fn enter(
+        &self,
+        login: &DeviceLogin,
+        site: Arc<SiteGateway>,
+        peer: SocketAddr,
+    ) -> Result<SiteDeviceGuard<B>, Refusal> {
+        let device = login.device.clone();
         let (link, before) = site.enter(&device, peer)?;
         link.admit(login.admission.clone());
         let sender = site.sender(&link);
-        let backend = self.backend.serving(&office.site).unwrap_or_else(|| self.backend.clone());
+        let backend = self.backend.serving(&site.gateway().site).unwrap_or_else(|| self.backend.clone());
         let asking = TwinCommandSender { backend, device: device.clone(), link, sender };
         // Leaves whatever happens from here.
         let entered = SiteDeviceGuard { site, asking };
@@ -330,7 +367,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             DisconnectReason::NotTaken(refusal) => refusal,
             other => Refusal::Unavailable { message: other.to_string(), retry_after_ms: 100 },
         })?;
-        Ok((entered, view))
+        Ok(entered)
     }
 
     async fn view(&self, device: &TwinId) -> Result<TwinView, Refusal> {
@@ -344,9 +381,13 @@ impl<B: SessionBackend> MqttServerState<B> {
     }
 }
 
-/// The first is the client's own; TLS has read it before.
-pub(crate) fn shown(chain: Option<&[CertificateDer<'_>]>) -> Option<CertificateKey> {
-    read_certificate(chain?.first()?).ok()
+/// Converts the cluster's refusal of an authenticated device.
+fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
+    let denial = match refusal {
+        Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
+        _ => ConnackFailure::Unavailable,
+    };
+    ConnectRefusal { denial, device: device.to_string(), why: refusal.to_string() }
 }
 
 /// Agrees on TLS. Nothing of it is set up before the client has sent something.

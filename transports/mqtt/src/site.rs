@@ -131,8 +131,12 @@ impl SiteGateway {
     }
 
     /// All devices that are connected.
-    fn connected(&self) -> Vec<(TwinId, Arc<DeviceMailbox>)> {
-        self.links.lock().iter().map(|(device, link)| (device.clone(), link.clone())).collect()
+    fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
+        self.links
+            .lock()
+            .iter()
+            .map(|(device, link)| (self.gateway.site.clone(), device.clone(), link.clone()))
+            .collect()
     }
 
     pub(crate) fn link(&self, device: &TwinId) -> Option<Arc<DeviceMailbox>> {
@@ -249,7 +253,7 @@ impl<B: SessionBackend> SiteGateways<B> {
     }
 
     /// All devices that are connected.
-    pub(crate) fn connected(&self) -> Vec<(TwinId, Arc<DeviceMailbox>)> {
+    pub(crate) fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
         let of_site = |opened: &SiteSessionSlot<B>| {
             // One that is just being opened has none.
             let opened = opened.try_lock().ok()?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quinn::{RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use twin_core::credentials::IssuedCertificate;
 use twin_core::record;
 use twin_storage::consensus::ReplicaId;
 
@@ -112,6 +113,12 @@ pub struct DeviceConnectionInfo {
     /// SHA-1 and SHA-256 of the client certificate.
     #[serde(default)]
     pub thumbprints: Option<([u8; 20], [u8; 32])>,
+    /// The result of verifying the certificate against the group CAs; `None` without a certificate or such a CA.
+    #[serde(default)]
+    pub issued: Option<IssuedCertificate>,
+    /// The host name that the device asked for in TLS (SNI).
+    #[serde(default)]
+    pub server_name: Option<String>,
 }
 
 /// Writes one frame.

@@ -13,9 +13,9 @@ use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::DeviceConnectionInfo;
-use twin_cluster::{CellHandle, DeviceCells};
+use twin_cluster::{CellHandle, DeviceCells, GroupCredentials};
 use twin_core::clock::Clock;
-use twin_core::credentials::DeviceCredentials;
+use twin_core::credentials::{DeviceCredentials, GroupCredential};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -38,11 +38,13 @@ pub(crate) struct MqttPorts {
     pub(crate) addr: SocketAddr,
     /// The address shared by MQTT and Azure's back offices, whose connections go to the REST.
     pub(crate) https: Option<(SocketAddr, ForwardedStreams)>,
+    /// See [`MqttOptions::hub_name`].
+    pub(crate) hub_name: Option<String>,
 }
 
 /// Listens, and serves while this node is the active one.
 pub(crate) fn start(
-    MqttPorts { addr, https }: MqttPorts,
+    MqttPorts { addr, https, hub_name }: MqttPorts,
     cluster: &CellHandle,
     certificates: &NodeCertificates,
     watch: SecurityMonitor,
@@ -56,8 +58,9 @@ pub(crate) fn start(
         reset_key: certificates.reset_key(),
         https: https.map(|(addr, rest)| HttpsPort { addr, serve: by_rest(rest) }),
         tls: certificates.mqtt_server_config()?,
+        hub_name,
         master_key: Arc::new(move || master_key(&keys).ok().flatten()),
-        certificates: Arc::new(RegisteredCredentials(cells.clone())),
+        certificates: Arc::new(RegisteredCredentials(cells.clone(), cluster.feature())),
         client_sessions: Arc::new(StoredClientSessions(cluster.clone())),
         nodes: Arc::new(ClusterMqttRouting(cluster.clone())),
         on_happened: Arc::new(move |happened| tell(&watch, happened)),
@@ -67,7 +70,8 @@ pub(crate) fn start(
     let server = MqttServer::start(options, Arc::new(cells));
     let server = server.map_err(|(addr, cause)| NodeError::Mqtt { addr, cause })?;
     let sent_on = server.sent_on().clone();
-    cluster.node().on_device(Arc::new(move |stream, DeviceConnectionInfo { addr, certificate, alpn, thumbprints }| {
+    cluster.node().on_device(Arc::new(move |stream, client| {
+        let DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name } = client;
         // Zeros, which no device is registered with, of a node that does not send them.
         let thumbprints = thumbprints.map(|(sha1, sha256)| Thumbprints { sha1, sha256 }).unwrap_or_default();
         let certificate = certificate.map(|(sha256, ends_at)| CertificateKey {
@@ -75,7 +79,7 @@ pub(crate) fn start(
             ends_at: ends_at.map(WallTime::new),
             thumbprints,
         });
-        sent_on.serve(stream, TlsClient { addr, certificate, alpn });
+        sent_on.serve(stream, TlsClient { addr, certificate, alpn, issued, server_name });
     }));
     Ok(server)
 }
@@ -137,10 +141,10 @@ impl DeviceRouting for ClusterMqttRouting {
 }
 
 /// A client as other nodes are told of it.
-fn sent_on(TlsClient { addr, certificate, alpn }: TlsClient) -> DeviceConnectionInfo {
+fn sent_on(TlsClient { addr, certificate, alpn, issued, server_name }: TlsClient) -> DeviceConnectionInfo {
     let thumbprints = certificate.map(|key| (key.thumbprints.sha1, key.thumbprints.sha256));
     let certificate = certificate.map(|key| (key.sha256, key.ends_at.map(WallTime::get)));
-    DeviceConnectionInfo { addr, certificate, alpn, thumbprints }
+    DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name }
 }
 
 fn master_key(cluster: &CellHandle) -> Result<Option<MasterKey>, Refusal> {
@@ -149,11 +153,21 @@ fn master_key(cluster: &CellHandle) -> Result<Option<MasterKey>, Refusal> {
 }
 
 /// Devices' credentials as the cluster stores them. Credentials that cannot be read let nobody in.
-struct RegisteredCredentials(DeviceCells);
+struct RegisteredCredentials(DeviceCells, GroupCredentials);
 
 impl CredentialLookup for RegisteredCredentials {
     fn of_device(&self, device: &TwinId) -> Option<DeviceCredentials> {
         self.0.credentials(device).ok()
+    }
+
+    fn groups(&self) -> Option<Vec<GroupCredential>> {
+        self.1.local().ok()
+    }
+
+    fn serve_site(&self, site: &SiteId) -> BoxedFuture<Result<(), Refusal>> {
+        let cells = self.0.clone();
+        let site = site.clone();
+        Box::pin(async move { cells.serve_site(&site).await })
     }
 
     fn site_of_client(&self, certificate: &[u8; 32]) -> Option<SiteId> {

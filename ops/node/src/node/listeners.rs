@@ -105,7 +105,9 @@ impl Listeners {
         let rest = rest.map_err(|cause| NodeError::Http { addr: options.http, cause })?;
 
         let mqtt = options.mqtt.map(|addr| {
-            let ports = MqttPorts { addr, https: options.mqtt_https.map(|addr| (addr, rest.azure().clone())) };
+            let hub_name = options.tls_names.iter().find(|name| !name.starts_with('*')).cloned();
+            let ports =
+                MqttPorts { addr, hub_name, https: options.mqtt_https.map(|addr| (addr, rest.azure().clone())) };
             mqtt::start(ports, cluster, certificates, watch.clone(), Arc::clone(&options.clock), mqtt_stats)
         });
         let mqtt = mqtt.transpose()?;

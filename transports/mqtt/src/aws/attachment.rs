@@ -44,7 +44,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let asking = TwinCommandSender { backend: self.backend.clone(), device: thing, link, sender };
         let guard = SiteDeviceGuard { site: self.site.clone(), asking };
         match guard.asking.attach().await {
-            Ok(()) => self.attachment = Some(guard),
+            Ok(()) => {
+                self.attachment = Some(guard);
+                self.accept_calls();
+            }
             Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_some() => {
                 return Err(DisconnectReason::NotTaken(refusal));
             }

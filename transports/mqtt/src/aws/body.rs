@@ -1,39 +1,104 @@
 //! The shadow documents sent to clients. Times are Unix seconds, as AWS has them.
 
+use twin_core::aws::{JobExecution, SHADOWS, is_reserved};
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::recovery::short_version;
-use twin_core::section::{PropertyMetadata, SectionTreeNode, SectionTreeObject};
+use twin_core::section::{PropertyMetadata, Reported, Section, SectionTreeNode, SectionTreeObject, Versioned};
 use twin_core::value::{Members, Value};
 use twin_core::view::{TwinView, ViewError};
 
 use super::difference::{lacking, patch};
+use super::topic::is_shadow_name;
 
-/// A shadow as it is at one time.
+/// A thing's decoded sections, from which its shadows and its job are read.
+pub(crate) struct ThingState {
+    /// The version that all of the thing's shadows share.
+    pub(crate) version: u64,
+    desired: Section<Versioned>,
+    reported: Reported,
+}
+
+impl ThingState {
+    pub(crate) fn of(view: &TwinView) -> Result<Self, ViewError> {
+        Ok(Self {
+            version: view.state_version()?,
+            desired: view.desired_section()?,
+            reported: view.reported_section()?,
+        })
+    }
+
+    pub(crate) fn job(&self) -> Option<JobExecution> {
+        JobExecution::read(&self.desired, &self.reported)
+    }
+
+    /// `None` for the classic shadow, and then the name of each named shadow.
+    pub(crate) fn shadow_names(&self) -> impl Iterator<Item = Option<&str>> {
+        let desired =
+            object_at(&self.desired, &[SHADOWS]).into_iter().flat_map(SectionTreeObject::members).map(|(name, _)| name);
+        let reported = object_at(&self.reported, &[SHADOWS])
+            .into_iter()
+            .flat_map(SectionTreeObject::members)
+            .map(|(name, _)| name);
+        let names: std::collections::BTreeSet<_> =
+            desired.chain(reported).filter(|name| is_shadow_name(name)).collect();
+        std::iter::once(None).chain(names.into_iter().map(Some))
+    }
+
+    /// A named shadow, or the classic one for `None`.
+    pub(crate) fn shadow(&self, name: Option<&str>) -> Shadow {
+        let (desired, desired_times, desired_at) = shadow_section(&self.desired, name);
+        let (reported, reported_times, reported_at) = shadow_section(&self.reported, name);
+        let mut keys =
+            self.desired.root().members().map(|(key, _)| key).chain(self.reported.root().members().map(|(key, _)| key));
+        let written_at = (name.is_some() || keys.any(is_reserved)).then_some([desired_at, reported_at]);
+        Shadow { version: self.version, desired, reported, desired_times, reported_times, written_at }
+    }
+}
+
+fn object_at<'a, S: PropertyMetadata>(section: &'a Section<S>, keys: &[&str]) -> Option<&'a SectionTreeObject<S>> {
+    match section.node(&Path::from_keys(keys.iter().copied()))? {
+        SectionTreeNode::Object(object) => Some(object),
+        SectionTreeNode::Leaf { .. } => None,
+    }
+}
+
+/// A shadow's part of a section: its values, their metadata, and the time of the latest write to any of them.
+fn shadow_section<S: PropertyMetadata>(section: &Section<S>, name: Option<&str>) -> (Value, Value, Option<WallTime>) {
+    let root = name.map_or(Some(section.root()), |name| object_at(section, &[SHADOWS, name]));
+    let members =
+        || root.into_iter().flat_map(SectionTreeObject::members).filter(|(key, _)| name.is_some() || !is_reserved(key));
+    let values = members().map(|(key, node)| (key.into(), node.to_value())).collect();
+    (object(values), times(members()), members().filter_map(|(_, node)| node.stamp().changed_at()).max())
+}
+
+/// A shadow at one version.
 pub(crate) struct Shadow {
     pub(crate) version: u64,
     desired: Value,
     reported: Value,
     desired_times: Value,
     reported_times: Value,
+    /// The latest writes to both sections, if the shadow shares its version with other shadows or a job.
+    written_at: Option<[Option<WallTime>; 2]>,
 }
 
 impl Shadow {
-    pub(crate) fn of(view: &TwinView) -> Result<Self, ViewError> {
-        let desired = view.desired_section()?;
-        let reported = view.reported_section()?;
-        Ok(Self {
-            version: view.state_version()?,
-            desired: desired.to_value(),
-            reported: reported.to_value(),
-            desired_times: times(desired.root()),
-            reported_times: times(reported.root()),
-        })
-    }
-
     /// The empty shadow of a thing that does not exist yet.
     pub(crate) fn none() -> Self {
         let [desired, reported, desired_times, reported_times] = [(); 4].map(|()| Value::empty_object());
-        Self { version: 0, desired, reported, desired_times, reported_times }
+        Self { version: 0, desired, reported, desired_times, reported_times, written_at: None }
+    }
+
+    /// Was this shadow written, even with the values that it had? A shared version alone does not say so.
+    pub(crate) fn was_written_since(&self, previous: &Self) -> bool {
+        let is_rewritten = match (self.written_at, previous.written_at) {
+            (None, None) => true,
+            (Some(now), Some(before)) => now != before,
+            _ => self.desired_times != previous.desired_times || self.reported_times != previous.reported_times,
+        };
+        self.version != previous.version
+            && (is_rewritten || self.desired != previous.desired || self.reported != previous.reported)
     }
 
     /// A thing of which nothing is desired or reported has no shadow, as one whose shadow was deleted.
@@ -118,22 +183,23 @@ pub(crate) fn deleted(version: u64, token: Option<&str>, now: WallTime) -> Value
     stamped([("version".into(), short(version))].into(), token, now)
 }
 
-fn stamped(mut members: Members, token: Option<&str>, now: WallTime) -> Value {
+/// Adds `timestamp` and `clientToken` to a body.
+pub(crate) fn stamped(mut members: Members, token: Option<&str>, now: WallTime) -> Value {
     members.insert("timestamp".into(), seconds(now));
     members.extend(token.map(|token| ("clientToken".into(), text(token))));
     object(members)
 }
 
 /// When each leaf was set.
-fn times<S: PropertyMetadata>(section: &SectionTreeObject<S>) -> Value {
+fn times<'a, S: PropertyMetadata + 'a>(members: impl Iterator<Item = (&'a str, &'a SectionTreeNode<S>)>) -> Value {
     let member = |(key, node): (&str, &SectionTreeNode<S>)| {
         let times = match node {
-            SectionTreeNode::Object(object) => times(object),
+            SectionTreeNode::Object(object) => times(object.members()),
             SectionTreeNode::Leaf { value, stamp } => times_of(value, seconds(stamp.changed_at().unwrap_or_default()))?,
         };
         Some((key.into(), times))
     };
-    object(section.members().filter_map(member).collect())
+    object(members.filter_map(member).collect())
 }
 
 /// Builds the metadata of a value whose leaves were all set at one time. What is `null` was removed, and has none.
@@ -201,7 +267,7 @@ mod tests {
             holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
-        let (desired, reported) = (Some(change(&json(desired))), Some(change(&json(reported))));
+        let (desired, reported) = (Some(change(None, &json(desired))), Some(change(None, &json(reported))));
         let command = TwinCommand::ChangeBoth {
             site: SiteId::default_site(),
             may_create: false,
@@ -210,7 +276,7 @@ mod tests {
             state_version: None,
         };
         match twin.step(command, context).answer {
-            Ok(CommandAnswer::BothChanged { view, .. }) => Shadow::of(&view).unwrap(),
+            Ok(CommandAnswer::BothChanged { view, .. }) => ThingState::of(&view).unwrap().shadow(None),
             other => panic!("{other:?}"),
         }
     }

@@ -181,7 +181,7 @@ mod tests {
     fn a_keep_alive_below_30_s_counts_as_30_s_as_at_aws() {
         let thumbprints = Thumbprints { sha1: [1; 20], sha256: [1; 32] };
         let certificate = CertificateKey { sha256: [1; 32], ends_at: None, thumbprints };
-        let known = LoginContext { keys: None, certificates: &OneSite, now: WallTime::new(0) };
+        let known = LoginContext { issued: None, keys: None, certificates: &OneSite, now: WallTime::new(0) };
         for (keep_alive_seconds, silence_max) in [(1, 45), (30, 45), (60, 90)] {
             let connect = ConnectPacket {
                 protocol: Protocol::V311,

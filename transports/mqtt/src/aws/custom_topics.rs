@@ -1,4 +1,4 @@
-//! Messages to topics other than a classic shadow's. They become events of the thing that the client's certificate names.
+//! Messages to topics other than those of shadows and jobs. They become events of the thing that the client's certificate names.
 
 use bytes::Bytes;
 use mqtt_proto::Pid;
@@ -24,7 +24,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     ) -> Result<(), DisconnectReason> {
         // Other reserved topics are requests to a service, which an event would not carry out. Those of rules carry telemetry.
         if topic.starts_with('$') && !topic.starts_with("$aws/rules/") {
-            return self.forbid(packet, topic, "the topic belongs to an AWS service that is not supported").await;
+            return self.forbid(packet, topic, super::topic::unsupported(topic)).await;
         }
         let Some(thing) = self.only_thing().await? else {
             return self

@@ -7,14 +7,17 @@ use twin_core::refusal::Refusal;
 use twin_core::view::TwinView;
 use twin_transports::server::SessionBackend;
 
-use super::body::{self, Shadow};
-use super::request::ClientToken;
+use super::body::ThingState;
+use super::notifications::{self, Notification, OwnUpdate};
 use super::session::{AwsClientSession, unreadable};
-use super::thing::LastSentShadow;
+use super::thing::{LastSentShadow, SubscribedThing};
 use super::topic;
 use crate::ended::DisconnectReason;
-use crate::limits::{CLIENT_FILTERS_MAX, FILTERS_MAX};
+use crate::limits::{CLIENT_FILTERS_MAX, CLIENT_TOPIC_BYTES_MAX, FILTERS_MAX};
 use crate::packet::SubscriptionRequest;
+
+/// Messages that follow the acknowledgement of new subscriptions.
+pub(super) type FirstMessages = Vec<(TwinId, Notification)>;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
     pub(super) async fn subscribe(
@@ -29,13 +32,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             )));
         }
         let mut granted = Vec::with_capacity(filters.len());
-        let mut differing = Vec::new();
-        let before = self.filters;
+        let mut first = Vec::new();
+        let before = self.stored_filters();
         for SubscriptionRequest { filter, qos, .. } in filters {
-            match self.listen(filter).await? {
-                Ok(thing) => {
-                    granted.push(Some((*qos).min(QoS::Level1)));
-                    differing.extend(thing);
+            let qos = (*qos).min(QoS::Level1);
+            match self.listen(filter, qos).await? {
+                Ok(messages) => {
+                    granted.push(Some(qos));
+                    first.extend(messages);
                 }
                 Err(why) => {
                     self.refused(&format!("the client may not subscribe to {:?}: {why}", &**filter));
@@ -43,68 +47,113 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                 }
             }
         }
-        if self.filters != before {
+        if self.stored_filters() != before {
             self.keep().await?;
         }
         self.wire.suback(packet, &granted).await?;
-        for thing in differing {
-            self.tell_difference(&thing, None).await?;
+        self.send_first(first).await
+    }
+
+    pub(super) async fn send_first(&mut self, messages: FirstMessages) -> Result<(), DisconnectReason> {
+        for (thing, (subtopic, body)) in messages {
+            self.send(&thing, &subtopic, &body).await?;
         }
         Ok(())
     }
 
-    /// Gives the thing whose differences it listens to from now on, if it does. What is refused is said for people.
-    pub(super) async fn listen(&mut self, filter: &str) -> Result<Result<Option<TwinId>, String>, DisconnectReason> {
-        let known = topic::split(filter).filter(|(_, rest)| topic::is_filter(rest));
-        let Some((id, rest)) = known else {
-            return Ok(Err("not a topic of a classic (unnamed) device shadow".to_owned()));
+    fn is_full(&self) -> bool {
+        let of_things: usize = self.things.values().map(|thing| thing.filters().len()).sum();
+        of_things + self.own_topics.filters.len() >= CLIENT_FILTERS_MAX
+    }
+
+    /// Adds a subscription, or says why it is refused.
+    pub(super) async fn listen(
+        &mut self,
+        filter: &str,
+        qos: QoS,
+    ) -> Result<Result<FirstMessages, String>, DisconnectReason> {
+        let too_many = || format!("a connection can have at most {CLIENT_FILTERS_MAX} subscriptions");
+        if filter.len() > CLIENT_TOPIC_BYTES_MAX {
+            return Ok(Err(format!("a filter can have at most {CLIENT_TOPIC_BYTES_MAX} bytes")));
+        }
+        if !filter.starts_with('$') {
+            if self.attachment.is_none() {
+                return Ok(Err(
+                    "only the client that is a thing's connected device can subscribe to custom topics".to_owned()
+                ));
+            }
+            if self.is_full() && !self.own_topics.filters.contains_key(filter) {
+                return Ok(Err(too_many()));
+            }
+            self.own_topics.filters.insert(filter.into(), qos);
+            self.accept_calls();
+            return Ok(Ok(Vec::new()));
+        }
+        let Some((id, subtopic)) = topic::split(filter).filter(|(_, subtopic)| topic::is_filter(subtopic)) else {
+            return Ok(Err(topic::unsupported(filter).to_owned()));
         };
         if !self.may_access_thing(&id).await? {
             return Ok(Err(format!("the client's certificate is not authorized for thing {id}")));
         }
+        let is_new = self.things.get(&id).is_none_or(|thing| thing.filters().all(|known| known != subtopic));
+        if is_new && self.is_full() {
+            return Ok(Err(too_many()));
+        }
         let mut thing = self.things.remove(&id).unwrap_or_default();
-        let heard_difference = thing.hears("update/delta") && thing.watching.is_some();
-        if thing.listen(rest) {
-            self.filters += 1;
-        }
-        let mut refused = None;
-        if self.filters > CLIENT_FILTERS_MAX {
-            refused = Some(format!("a connection can have at most {CLIENT_FILTERS_MAX} subscriptions"));
-        } else if thing.hears_changes() && thing.watching.is_none() {
-            // First watched, then read: no change falls between the two.
-            thing.watching = self.backend.watch(&id, self.changes.clone());
-            let view = if thing.watching.is_some() { self.view(&id).await?.ok() } else { None };
-            thing.known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.room));
-            if thing.watching.is_none() || thing.known.is_some() != view.is_some() {
-                thing.watching = None;
-                refused = Some("this node has reached its limit of things with shadow subscriptions".to_owned());
-            }
-        }
-        if refused.is_some() && thing.forget(rest) {
-            self.filters -= 1;
-        }
-        let begins = refused.is_none() && !heard_difference && thing.hears("update/delta");
+        let outcome = self.listen_to_thing(&id, &mut thing, subtopic).await;
         if thing.is_heard() {
-            self.things.insert(id.clone(), thing);
+            self.things.insert(id, thing);
         }
-        Ok(refused.map_or(Ok(begins.then_some(id)), Err))
+        outcome
+    }
+
+    async fn listen_to_thing(
+        &mut self,
+        id: &TwinId,
+        thing: &mut SubscribedThing,
+        filter: &str,
+    ) -> Result<Result<FirstMessages, String>, DisconnectReason> {
+        let was_watching = thing.watching.is_some();
+        let follows_changes = topic::follows_changes(filter);
+        if !was_watching && (follows_changes || thing.hears_changes()) {
+            // The watch begins before the read, so no change falls between the two.
+            let watching = self.backend.watch(id, self.changes.clone());
+            let view = if watching.is_some() { self.view(id).await?.ok() } else { None };
+            let known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.room));
+            if watching.is_none() || known.is_some() != view.is_some() {
+                thing.forget(filter);
+                return Ok(Err("this node has reached its limit of things with shadow subscriptions".to_owned()));
+            }
+            thing.watching = watching;
+            thing.known = known;
+        }
+        let mut first = Vec::new();
+        if let Some(known) = thing.known.as_ref().filter(|_| follows_changes || !was_watching) {
+            first =
+                notifications::outstanding(id, &ThingState::of(&known.view).map_err(unreadable)?, self.clock.wall());
+        }
+        first.retain(|(subtopic, _)| !(was_watching && thing.hears(subtopic)));
+        thing.listen(filter);
+        first.retain(|(subtopic, _)| thing.hears(subtopic));
+        Ok(Ok(first.into_iter().map(|message| (id.clone(), message)).collect()))
     }
 
     pub(super) fn unsubscribe(&mut self, filter: &str) {
-        let Some((id, rest)) = topic::split(filter) else { return };
+        self.own_topics.filters.remove(filter);
+        self.accept_calls();
+        let Some((id, subtopic)) = topic::split(filter) else { return };
         let Some(thing) = self.things.get_mut(&id) else { return };
-        if thing.forget(rest) {
-            self.filters -= 1;
-        }
+        thing.forget(subtopic);
         if !thing.hears_changes() {
-            (thing.watching, thing.known) = (None, None);
+            thing.watching = None;
+            thing.known = None;
         }
         if !thing.is_heard() {
             self.things.remove(&id);
         }
     }
 
-    /// The thing has changed, by this client or another.
+    /// Handles a change of a thing, by this client or another.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.touches(id) {
             // The filters stay in the session. Without them, the client would resume it, and believe that it is still subscribed.
@@ -120,63 +169,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             ));
         }
         match self.view(id).await? {
-            Ok(view) => self.tell(id, view, None).await,
-            // Deleted: versions go on above when it is made again.
+            Ok(view) => self.notify(id, view, None).await,
+            // The twin was deleted. If it is created again, its versions continue above the old ones.
             Err(_) => Ok(()),
         }
     }
 
-    /// Sends the client what became of a thing, as far as it listens. `own`: its own request led there, with this token, from this version.
-    pub(super) async fn tell(
+    /// Sends the client how a thing has changed since the last notification, as far as it has subscribed.
+    pub(super) async fn notify(
         &mut self,
         id: &TwinId,
         view: TwinView,
-        own: Option<(&ClientToken, u64)>,
+        own: Option<&OwnUpdate>,
     ) -> Result<(), DisconnectReason> {
         let Some(thing) = self.things.get_mut(id).filter(|thing| thing.watching.is_some()) else { return Ok(()) };
-        let current = Shadow::of(&view).map_err(unreadable)?;
-        let previous = thing.known.take().map(|known| Shadow::of(&known.view)).transpose().map_err(unreadable)?;
+        let current = ThingState::of(&view).map_err(unreadable)?;
+        let previous = thing.known.take().map(|known| ThingState::of(&known.view)).transpose().map_err(unreadable)?;
         thing.known = LastSentShadow::new(&view, &self.room);
         if thing.known.is_none() {
-            // It grew. On its next connection the client learns what it may listen to.
+            // The twin has outgrown the budget. On its next connection, the client learns which subscriptions are refused.
             let what = "shadow subscriptions have reached their memory limit".to_owned();
             return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }
-        let is_new = previous.is_none();
-        let documents = thing.hears("update/documents");
-        let accepted = thing.hears("update/accepted");
-        let deleted = thing.hears("delete/accepted");
-        let previous = previous.or_else(|| (own.is_some() || current.exists()).then(Shadow::none));
-        // The client hears of what it asked for itself also where that changed nothing.
-        let news = previous.filter(|previous| own.is_some() || previous.version != current.version);
-        let token = own.and_then(|(token, _)| token.as_deref());
-        let now = self.clock.wall();
-        if is_new || news.is_some() {
-            // Before `accepted`: old clients drop a delta whose version they know already.
-            self.tell_difference(id, token).await?;
-        }
-        let Some(previous) = news else { return Ok(()) };
-        if documents {
-            self.send(id, "update/documents", &body::documents(&previous, &current, token, now)).await?;
-        }
-        let by_others = own.is_none_or(|(_, before)| !is_new && before != previous.version);
-        if let Some(changed) = body::changed(&previous, &current, now).filter(|_| accepted && by_others) {
-            self.send(id, "update/accepted", &changed).await?;
-        }
-        if deleted && by_others && previous.exists() && !current.exists() {
-            self.send(id, "delete/accepted", &body::deleted(current.version, None, now)).await?;
+        let follows = |name: Option<&str>| thing.filters().any(|filter| topic::follows_shadow(filter, name));
+        for (subtopic, body) in
+            notifications::of_change(id, previous.as_ref(), &current, own, follows, self.clock.wall())
+        {
+            self.send(id, &subtopic, &body).await?;
         }
         Ok(())
-    }
-
-    /// Sends the delta of what is known, if there is one.
-    pub(super) async fn tell_difference(&mut self, id: &TwinId, token: Option<&str>) -> Result<(), DisconnectReason> {
-        let thing = self.things.get(id).filter(|thing| thing.hears("update/delta"));
-        let Some(known) = thing.and_then(|thing| thing.known.as_ref()) else { return Ok(()) };
-        let shadow = Shadow::of(&known.view).map_err(unreadable)?;
-        match shadow.difference(token, self.clock.wall()) {
-            Some(difference) => self.send(id, "update/delta", &difference).await,
-            None => Ok(()),
-        }
     }
 }

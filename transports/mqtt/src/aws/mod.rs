@@ -1,4 +1,5 @@
-//! AWS IoT's classic device shadows: a thing is a twin, and its shadow is `desired` and `reported`.
+//! AWS IoT's shadows, jobs and custom topics. A thing is a twin, and its classic shadow is `desired` and `reported`. Named shadows and the
+//! job are reserved members of these sections: see [`twin_core::aws`].
 //!
 //! A client is no device. It signs in with a certificate, which may stand for several things, and its client id is its own affair. So it
 //! has a session of its own kind (`session.rs`), which asks at each request whether the certificate may touch the thing.
@@ -12,9 +13,14 @@ mod body;
 mod client;
 mod custom_topics;
 mod difference;
+mod job_requests;
+mod jobs;
 mod listening;
+mod notifications;
+mod own_topics;
 mod persistent_session;
 mod problem;
+mod publish;
 mod request;
 mod session;
 mod shadow_requests;

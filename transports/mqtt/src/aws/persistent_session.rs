@@ -5,21 +5,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqtt_proto::QoS;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use twin_core::ids::TwinId;
 use twin_transports::server::SessionBackend;
 
 use super::client::AwsClient;
+use super::listening::FirstMessages;
 use super::session::AwsClientSession;
-use super::thing::SubscribedThing;
 use super::topic;
 use crate::ended::DisconnectReason;
 use crate::limits::{CLIENT_SESSION_LIFE, CLIENT_SESSION_LIFE_MAX, CLIENT_SESSION_PUT_OFF, CLIENT_SESSIONS_SWEPT};
 use crate::options::{ClientSession, ClientSessions, SessionKey};
 use crate::packet::{ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
 use crate::serve::MqttServerState;
+
+/// Marks a stored filter of a custom topic that was granted QoS 1. No real filter begins like this.
+const QOS_1: &str = "$qos1/";
 
 /// The life of a session beyond its connection.
 pub(crate) struct SessionPersistence {
@@ -56,26 +59,24 @@ fn life(terms: &ConnectionParameters) -> Option<Duration> {
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
     /// Lets the client in. Gives whether it goes on with an earlier session.
     pub(super) async fn begin(&mut self) -> Result<bool, DisconnectReason> {
-        let differing = match self.prepare().await {
-            Ok(differing) => differing,
+        let first = match self.prepare().await {
+            Ok(first) => first,
             Err(ended) => {
                 self.wire.deny(ConnackFailure::Unavailable).await;
                 return Err(ended);
             }
         };
         let kept_seconds = self.keeping.life.map_or(0, |life| life.as_secs() as u32);
-        let is_resumed = differing.is_some();
+        let is_resumed = first.is_some();
         let id = self.client.key.id.clone();
         self.wire.let_in(SessionState { is_resumed, kept_seconds }, &id).await?;
-        for thing in differing.into_iter().flatten() {
-            self.tell_difference(&thing, None).await?;
-        }
+        self.send_first(first.unwrap_or_default()).await?;
         Ok(is_resumed)
     }
 
-    /// Takes over the earlier session, and keeps the one that there is now. Gives the things whose differences the client listens to; `None`: there
+    /// Takes over the earlier session, and keeps the one that there is now. Returns the messages that follow the CONNACK; `None`: there
     /// was no session.
-    async fn prepare(&mut self) -> Result<Option<Vec<TwinId>>, DisconnectReason> {
+    async fn prepare(&mut self) -> Result<Option<FirstMessages>, DisconnectReason> {
         if !self.client.may_be_kept {
             return Ok(None);
         }
@@ -111,15 +112,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 
     /// Subscribes to what the session has. `None`: the client may not have all of it any more, and begins anew.
-    async fn resume(&mut self, session: ClientSession) -> Result<Option<Vec<TwinId>>, DisconnectReason> {
-        let mut differing = Vec::new();
+    async fn resume(&mut self, session: ClientSession) -> Result<Option<FirstMessages>, DisconnectReason> {
+        let mut first = Vec::new();
         let mut is_whole = true;
         for filter in &session.filters {
             if !is_whole {
                 break;
             }
-            match self.listen(filter).await? {
-                Ok(thing) => differing.extend(thing),
+            let (filter, qos) =
+                filter.strip_prefix(QOS_1).map_or((&**filter, QoS::Level0), |filter| (filter, QoS::Level1));
+            match self.listen(filter, qos).await? {
+                Ok(messages) => first.extend(messages),
                 Err(why) => {
                     tracing::info!(client = %self.client.key.id, filter, why, "failed to resume AWS client session");
                     is_whole = false;
@@ -128,21 +131,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         if !is_whole {
             self.things.clear();
-            self.filters = 0;
+            self.own_topics.filters.clear();
+            self.accept_calls();
         }
-        Ok(is_whole.then_some(differing))
+        Ok(is_whole.then_some(first))
+    }
+
+    /// The subscriptions as a session stores them, sorted.
+    pub(super) fn stored_filters(&self) -> Vec<String> {
+        let of_things =
+            self.things.iter().flat_map(|(id, thing)| thing.filters().map(move |filter| topic::of(id, filter)));
+        let own = self
+            .own_topics
+            .filters
+            .iter()
+            .map(|(filter, qos)| format!("{}{filter}", if *qos == QoS::Level0 { "" } else { QOS_1 }));
+        let mut filters: Vec<_> = of_things.chain(own).collect();
+        filters.sort_unstable();
+        filters
     }
 
     /// Keeps the session with the present subscriptions, if it outlives the connection.
     pub(super) async fn keep(&mut self) -> Result<(), DisconnectReason> {
         let Some(life) = self.keeping.life else { return Ok(()) };
-        let topics = |(id, thing): (&TwinId, &SubscribedThing)| {
-            let topics = thing.filters().map(|rest| topic::of(id, rest));
-            topics.collect::<Vec<_>>()
-        };
         let session = ClientSession {
             ends_at: self.clock.wall().plus(life + CLIENT_SESSION_PUT_OFF),
-            filters: self.things.iter().flat_map(topics).collect(),
+            filters: self.stored_filters(),
         };
         let kept = self.keeping.sessions.keep(self.session_key(), session).await;
         if kept.map_err(DisconnectReason::NotTaken)? {

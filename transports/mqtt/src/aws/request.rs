@@ -1,5 +1,6 @@
 //! Parses the requests that clients send.
 
+use twin_core::aws::{SHADOWS, is_reserved};
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::json::parse;
 use twin_core::path::Path;
@@ -79,9 +80,23 @@ fn has_null_in_array(value: &Value) -> bool {
     }
 }
 
-/// The change that a section stands for. Each update counts, also one that sets what is so already.
-pub(crate) fn change(section: &Value) -> SectionChange {
-    let kind = if *section == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(section.clone()).again() };
+/// Refuses an update of the classic shadow that names a member of the named shadows or the job.
+pub(crate) fn check_classic(update: &ShadowUpdate) -> Result<(), ShadowError> {
+    let sections = [&update.desired, &update.reported].into_iter().filter_map(|section| section.as_ref()?.as_object());
+    match sections.flat_map(Members::keys).find(|key| is_reserved(key)) {
+        Some(key) => Err(ShadowError::bad(format!("State contains an invalid node: '{key}' is reserved"))),
+        None => Ok(()),
+    }
+}
+
+/// Converts a section of an update of a named shadow, or of the classic one for `None`. A value counts as written even if it is unchanged.
+pub(crate) fn change(shadow: Option<&str>, section: &Value) -> SectionChange {
+    let within = |key: &str, value| Value::Object(Members::from([(key.into(), value)]));
+    let kind = match shadow {
+        Some(name) => ChangeKind::Merge(within(SHADOWS, within(name, section.clone()))).again(),
+        None if *section == Value::Null => ChangeKind::Remove,
+        None => ChangeKind::Merge(section.clone()).again(),
+    };
     SectionChange { at: Path::root(), kind }
 }
 

@@ -17,6 +17,7 @@ use twin_core::view::{TwinView, ViewAudience, ViewError};
 use twin_transports::server::SessionBackend;
 
 use super::client::AwsClient;
+use super::own_topics::OwnTopics;
 use super::persistent_session::SessionPersistence;
 use super::thing::{ChangedThings, SubscribedThing};
 use super::topic;
@@ -49,8 +50,7 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     heard: Instant,
     /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, SubscribedThing>,
-    /// The number of filters of all these things.
-    pub(super) filters: usize,
+    pub(super) own_topics: OwnTopics,
     pub(super) changes: Arc<ChangedThings>,
     /// The audit log already has a refused topic of this connection.
     pub(super) has_refused_topic: bool,
@@ -84,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             attach_at: Instant::now(),
             heard: Instant::now(),
             things: HashMap::new(),
-            filters: 0,
+            own_topics: OwnTopics::default(),
             changes: Arc::default(),
             has_refused_topic: false,
             keeping: SessionPersistence::new(door.options.client_sessions.clone()),
@@ -125,11 +125,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         if let Some(thing) = self.changes.next() {
             self.changed(&thing).await?;
         }
+        let mailbox = self.attachment.as_ref().map(|attachment| attachment.asking.link.clone());
+        let call = mailbox.as_ref().and_then(|mailbox| mailbox.next_call());
+        let had_call = call.is_some();
+        if let Some(call) = call {
+            self.deliver(call).await?;
+        }
         if let Some(packet) = self.wire.take()? {
             self.heard = Instant::now();
             self.attach(false).await?;
             return self.handle(packet).await;
         }
+        let called = async {
+            match &mailbox {
+                // One wake-up may stand for several calls.
+                Some(_) if had_call => {}
+                Some(mailbox) => mailbox.woken().await,
+                None => std::future::pending().await,
+            }
+        };
         let silence_max = self.client.silence_max;
         tokio::select! {
             // What has come counts, also where a commit took longer than the client may be silent.
@@ -137,6 +151,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             _ = self.link.ended() => Ok(()),
             read = self.wire.fill() => read,
             () = self.changes.some() => Ok(()),
+            () = called => Ok(()),
             () = self.keeping.due() => self.keep().await,
             () = sleep_until(self.heard + silence_max) => Err(DisconnectReason::Silent(silence_max)),
         }
@@ -145,15 +160,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     async fn handle(&mut self, packet: ClientPacket) -> Result<(), DisconnectReason> {
         match packet {
             ClientPacket::Publish(publish) => self.publish(publish).await,
-            // It is sent nothing that it would have to confirm.
-            ClientPacket::Puback(_) => Ok(()),
+            ClientPacket::Puback(packet) => {
+                self.acknowledged(packet);
+                Ok(())
+            }
             ClientPacket::Subscribe { packet, filters } => self.subscribe(packet, &filters).await,
             ClientPacket::Unsubscribe { packet, filters } => {
-                let before = self.filters;
+                let before = self.stored_filters();
                 for filter in &filters {
                     self.unsubscribe(filter);
                 }
-                if self.filters != before {
+                if self.stored_filters() != before {
                     self.keep().await?;
                 }
                 self.wire.unsuback(packet, filters.len()).await
@@ -363,7 +380,7 @@ mod tests {
             attach_at: Instant::now(),
             heard: Instant::now(),
             things: HashMap::new(),
-            filters: 0,
+            own_topics: OwnTopics::default(),
             changes: Arc::default(),
             has_refused_topic: false,
             keeping: SessionPersistence::new(Arc::new(NoSessions)),

@@ -3,140 +3,131 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqtt_proto::QoS;
 use tokio::io::{AsyncRead, AsyncWrite};
-use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::history::Author;
 use twin_core::ids::TwinId;
-use twin_core::numbers::WallTime;
-use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::value::{Members, Value};
+use twin_core::value::Value;
 use twin_core::view::TwinView;
 use twin_transports::server::SessionBackend;
 
-use super::body::{self, Shadow};
+use super::body::{self, Shadow, ThingState};
+use super::notifications::OwnUpdate;
 use super::problem::ShadowError;
-use super::request::{self, ClientToken};
+use super::publish::Response;
+use super::request::{self, ShadowUpdate};
 use super::session::{AwsClientSession, not_its_own, unreadable};
-use super::topic::{self, ShadowRequestKind};
+use super::topic::{ShadowRequestKind, is_shadow_name};
 use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
-use crate::packet::PublishPacket;
+use crate::limits::SHADOW_NAME_BYTES_MAX;
 
-/// The answer to an accepted request.
-struct AcceptedResponse {
-    body: Value,
-    change: Option<ShadowChange>,
-}
-
-/// A request's effect on its thing: the twin after it, and its state version before.
-struct ShadowChange {
+/// A committed write: the twin and its version afterwards, and its version before.
+pub(super) struct ShadowChange {
     view: TwinView,
+    version: u64,
     before: u64,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    pub(super) async fn publish(&mut self, publish: PublishPacket) -> Result<(), DisconnectReason> {
-        let PublishPacket { qos_pid, topic, payload } = publish;
-        if qos_pid.qos() == QoS::Level2 {
-            return Err(DisconnectReason::QoS2);
-        }
-        let Some((thing, request)) = topic::request(&topic) else {
-            return self.publish_custom(qos_pid.pid(), &topic, payload).await;
-        };
-        if !self.may_access_thing(&thing).await? {
-            return Err(not_its_own(&thing));
-        }
-        let (token, answer) = match payload {
-            Ok(payload) => self.answer(&thing, request, &payload).await?,
-            // Its token was not kept either.
-            Err(refusal) => (None, Err(ShadowError::of(&refusal))),
-        };
-        if let Some(packet) = qos_pid.pid() {
-            self.wire.puback(packet, None).await?;
-        }
-        let (how, body) = match answer {
-            Ok(AcceptedResponse { body, change }) => {
-                if let Some(ShadowChange { view, before }) = change {
-                    self.tell(&thing, view, Some((&token, before))).await?;
-                }
-                ("accepted", body)
-            }
-            Err(problem) => {
-                let is_heard = self.things.get(&thing).is_some_and(|thing| thing.hears("update/rejected"));
-                if request == ShadowRequestKind::Update && !is_heard {
-                    self.refused(&format!("update of thing {thing} refused: {}", problem.message));
-                }
-                ("rejected", problem.body(token.as_deref(), self.clock.wall()))
-            }
-        };
-        self.send(&thing, &format!("{}/{how}", request.name()), &body).await
-    }
+/// A shadow of a thing; the classic one has no name.
+#[derive(Clone, Copy)]
+struct ShadowId<'a> {
+    thing: &'a TwinId,
+    name: Option<&'a str>,
+}
 
-    async fn answer(
+/// The outer error ends the connection, and the inner one rejects the request.
+type Outcome<T> = Result<Result<T, ShadowError>, DisconnectReason>;
+
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    /// Answers a request to a named shadow, or to the classic one for `None`.
+    pub(super) async fn shadow_request(
         &mut self,
         thing: &TwinId,
-        request: ShadowRequestKind,
-        payload: &Bytes,
-    ) -> Result<(ClientToken, Result<AcceptedResponse, ShadowError>), DisconnectReason> {
-        let (token, members) = request::open(payload);
-        let answer = match (members, request) {
-            (Err(problem), _) => Err(problem),
-            (Ok(_), ShadowRequestKind::Get) => self.get(thing, token.as_deref()).await?,
-            (Ok(members), ShadowRequestKind::Update) => {
-                self.update(thing, members, payload.len(), token.as_deref()).await?
+        name: Option<&str>,
+        kind: ShadowRequestKind,
+        payload: Result<Bytes, Refusal>,
+    ) -> Result<Response, DisconnectReason> {
+        let shadow = ShadowId { thing, name };
+        let bytes = payload.as_ref().map_or(0, Bytes::len);
+        // The token of an oversized message was discarded with it.
+        let (token, given) =
+            payload.map_or_else(|refusal| (None, Err(ShadowError::of(&refusal))), |payload| request::open(&payload));
+        let outcome = match (given, kind) {
+            _ if !name.is_none_or(is_shadow_name) => Err(ShadowError::bad(format!(
+                "Invalid shadow name: use 1 to {SHADOW_NAME_BYTES_MAX} letters, digits, ':', '_' and '-'; AWS's reserved shadows, such as \
+                 $package, are not supported"
+            ))),
+            (Err(error), _) => Err(error),
+            (Ok(_), ShadowRequestKind::Get) => {
+                self.read(shadow).await?.map(|read| (read.whole(token.as_deref(), self.clock.wall()), None))
             }
-            (Ok(_), ShadowRequestKind::Delete) => self.delete(thing, token.as_deref()).await?,
+            (Ok(given), ShadowRequestKind::Update) => match request::update(given) {
+                Ok(update) => self.update(shadow, &update, bytes).await?.map(|change| {
+                    let ShadowUpdate { desired, reported, .. } = &update;
+                    let now = self.clock.wall();
+                    (
+                        body::accepted(desired.as_ref(), reported.as_ref(), change.version, token.as_deref(), now),
+                        Some(change),
+                    )
+                }),
+                Err(error) => Err(error),
+            },
+            (Ok(_), ShadowRequestKind::Delete) => {
+                let deleted = self.delete(shadow).await?;
+                deleted.map(|change| (body::deleted(change.version, token.as_deref(), self.clock.wall()), Some(change)))
+            }
         };
-        Ok((token, answer))
+        Ok(match outcome {
+            Ok((body, change)) => {
+                let update = change.map(|ShadowChange { view, before, .. }| {
+                    (view, OwnUpdate { shadow: name.map(Into::into), token, before })
+                });
+                Response::Accepted { body, update }
+            }
+            Err(error) => {
+                Response::Rejected { body: error.body(token.as_deref(), self.clock.wall()), reason: error.message }
+            }
+        })
     }
 
-    /// The shadow, if there is one.
-    async fn shadow(&mut self, thing: &TwinId) -> Result<Result<Shadow, ShadowError>, DisconnectReason> {
+    /// Reads a shadow that exists.
+    async fn read(&mut self, ShadowId { thing, name }: ShadowId<'_>) -> Outcome<Shadow> {
         Ok(match self.view(thing).await? {
-            Ok(view) => match Shadow::of(&view).map_err(unreadable)? {
+            Ok(view) => match ThingState::of(&view).map_err(unreadable)?.shadow(name) {
                 shadow if shadow.exists() => Ok(shadow),
-                _ => Err(ShadowError::no_shadow(thing.as_str())),
+                _ => Err(ShadowError::no_shadow(
+                    &name.map_or_else(|| thing.to_string(), |name| format!("{thing}~{name}")),
+                )),
             },
             Err(refusal) => Err(ShadowError::of(&refusal)),
         })
     }
 
-    async fn get(
-        &mut self,
-        thing: &TwinId,
-        token: Option<&str>,
-    ) -> Result<Result<AcceptedResponse, ShadowError>, DisconnectReason> {
-        let shadow = self.shadow(thing).await?;
-        Ok(shadow.map(|shadow| AcceptedResponse { body: shadow.whole(token, self.clock.wall()), change: None }))
+    fn command(&self, name: Option<&str>, update: &ShadowUpdate, may_create: bool) -> TwinCommand {
+        TwinCommand::ChangeBoth {
+            site: self.client.site.clone(),
+            may_create,
+            desired: update.desired.as_ref().map(|section| request::change(name, section)),
+            reported: update.reported.as_ref().map(|section| request::change(name, section)),
+            state_version: update.version,
+        }
     }
 
     async fn update(
         &mut self,
-        thing: &TwinId,
-        members: Members,
+        ShadowId { thing, name }: ShadowId<'_>,
+        update: &ShadowUpdate,
         bytes: usize,
-        token: Option<&str>,
-    ) -> Result<Result<AcceptedResponse, ShadowError>, DisconnectReason> {
-        let update = match request::update(members) {
-            Ok(update) => update,
-            Err(problem) => return Ok(Err(problem)),
-        };
-        let desired = update.desired.as_ref();
-        let reported = update.reported.as_ref();
-        let site = self.client.site.clone();
-        let command = |may_create| TwinCommand::ChangeBoth {
-            site: site.clone(),
-            may_create,
-            desired: desired.map(request::change),
-            reported: reported.map(request::change),
-            state_version: update.version,
-        };
-        let mut changed = self.change(thing, command(false), bytes).await?;
+    ) -> Outcome<ShadowChange> {
+        if let (None, Err(error)) = (name, request::check_classic(update)) {
+            return Ok(Err(error));
+        }
+        let mut changed = self.change(thing, self.command(name, update, false), bytes).await?;
         if matches!(changed, Err(Refusal::NotFound { .. })) {
-            // An update makes the shadow, and so the thing, where its site takes things that nobody registered.
-            changed = self.change(thing, command(true), bytes).await?;
+            // An update creates the thing if its site's enrolment admits unregistered devices.
+            changed = self.change(thing, self.command(name, update, true), bytes).await?;
             if matches!(changed, Err(Refusal::NotFound { .. })) {
                 return Ok(Err(match update.version {
                     Some(_) => ShadowError::version_conflict(),
@@ -144,47 +135,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                 }));
             }
         }
-        Ok(self.accepted(changed, |version, now| body::accepted(desired, reported, version, token, now)))
+        Ok(changed.map_err(|refusal| ShadowError::of(&refusal)))
     }
 
-    /// The twin stays, and its versions go on.
-    async fn delete(
-        &mut self,
-        thing: &TwinId,
-        token: Option<&str>,
-    ) -> Result<Result<AcceptedResponse, ShadowError>, DisconnectReason> {
-        if let Err(problem) = self.shadow(thing).await? {
-            return Ok(Err(problem));
+    /// Empties a shadow. The twin stays, and its versions continue.
+    async fn delete(&mut self, shadow: ShadowId<'_>) -> Outcome<ShadowChange> {
+        if let Err(error) = self.read(shadow).await? {
+            return Ok(Err(error));
         }
-        let all = || Some(SectionChange { at: Path::root(), kind: ChangeKind::Remove });
-        let command = TwinCommand::ChangeBoth {
-            site: self.client.site.clone(),
-            may_create: false,
-            desired: all(),
-            reported: all(),
-            state_version: None,
-        };
-        let changed = self.change(thing, command, 0).await?;
-        Ok(self.accepted(changed, |version, now| body::deleted(version, token, now)))
+        let emptied = ShadowUpdate { desired: Some(Value::Null), reported: Some(Value::Null), version: None };
+        let changed = self.change(shadow.thing, self.command(shadow.name, &emptied, false), 0).await?;
+        Ok(changed.map_err(|refusal| ShadowError::of(&refusal)))
     }
 
-    /// The answer to a change; `body` is made of the shadow's new version and the time.
-    fn accepted(
-        &self,
-        changed: Result<(u64, ShadowChange), Refusal>,
-        body: impl FnOnce(u64, WallTime) -> Value,
-    ) -> Result<AcceptedResponse, ShadowError> {
-        let (version, change) = changed.map_err(|refusal| ShadowError::of(&refusal))?;
-        Ok(AcceptedResponse { body: body(version, self.clock.wall()), change: Some(change) })
-    }
-
-    /// Changes a shadow, and gives its new version.
-    async fn change(
+    /// Commits a write in the client's name.
+    pub(super) async fn change(
         &mut self,
         thing: &TwinId,
         command: TwinCommand,
         bytes: usize,
-    ) -> Result<Result<(u64, ShadowChange), Refusal>, DisconnectReason> {
+    ) -> Result<Result<ShadowChange, Refusal>, DisconnectReason> {
         let key = &self.client.key;
         let client = Some((*key.id).into());
         let certificate = Some(Bytes::copy_from_slice(&key.certificate));
@@ -193,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
         match self.asking(thing).ask_while(command, bytes, is_busy).await? {
             Ok(CommandAnswer::BothChanged { view, before }) => {
-                Ok(Ok((view.state_version().map_err(unreadable)?, ShadowChange { view, before })))
+                Ok(Ok(ShadowChange { version: view.state_version().map_err(unreadable)?, view, before }))
             }
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
             // Nobody knows whether it was carried out, so that it has no PUBACK: the client says it again on its next connection.

@@ -15,7 +15,7 @@ use super::topic;
 /// A thing that the client listens to.
 #[derive(Default)]
 pub(crate) struct SubscribedThing {
-    /// The part after `shadow/` of each of the client's filters for this thing.
+    /// The subtopic of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
     /// Held while the client listens to what happens to the shadow, and not only to answers.
     pub(crate) watching: Option<WatchGuard>,
@@ -39,17 +39,15 @@ impl LastSentShadow {
 }
 
 impl SubscribedThing {
-    /// `false`: it had this filter.
-    pub(crate) fn listen(&mut self, filter: &str) -> bool {
-        self.filters.insert(filter.into())
+    pub(crate) fn listen(&mut self, filter: &str) {
+        self.filters.insert(filter.into());
     }
 
-    /// `false`: it did not have this filter.
-    pub(crate) fn forget(&mut self, filter: &str) -> bool {
-        self.filters.remove(filter)
+    pub(crate) fn forget(&mut self, filter: &str) {
+        self.filters.remove(filter);
     }
 
-    /// Filters of the thing, each without what stands up to `shadow/`.
+    /// The filters, as subtopics.
     pub(crate) fn filters(&self) -> impl ExactSizeIterator<Item = &str> {
         self.filters.iter().map(|filter| &**filter)
     }
@@ -59,14 +57,12 @@ impl SubscribedThing {
     }
 
     pub(crate) fn hears(&self, heard: &str) -> bool {
-        self.filters.iter().any(|filter| topic::covers(filter, heard))
+        self.filters.iter().any(|filter| topic::matches(filter, heard))
     }
 
     /// Does the client hear of changes that others make?
     pub(crate) fn hears_changes(&self) -> bool {
-        ["update/accepted", "update/delta", "update/documents", "delete/accepted"]
-            .into_iter()
-            .any(|heard| self.hears(heard))
+        self.filters().any(topic::follows_changes)
     }
 }
 

@@ -1,6 +1,8 @@
-//! `$aws/things/{thing}/shadow/...`
+//! The topics below `$aws/things/{thing}/`. A *subtopic* is the part after that prefix.
 
 use twin_core::ids::TwinId;
+
+use crate::limits::SHADOW_NAME_BYTES_MAX;
 
 /// The kinds of shadow requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,66 +12,145 @@ pub(crate) enum ShadowRequestKind {
     Delete,
 }
 
-impl ShadowRequestKind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Update => "update",
-            Self::Delete => "delete",
-        }
+/// A request about a thing's job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JobRequest<'a> {
+    ListPending,
+    StartNext,
+    /// Reads the job with this id, or the pending one for `$next`.
+    Describe(&'a str),
+    Update(&'a str),
+}
+
+/// A request that a client can publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ThingRequest<'a> {
+    /// A request to the named shadow, or to the classic one for `None`.
+    Shadow(Option<&'a str>, ShadowRequestKind),
+    Job(JobRequest<'a>),
+}
+
+/// Stands for any shadow name or job id in the subtopics below.
+const ANY: &str = "*";
+/// The topics of a shadow on which changes by others are published.
+const SHADOW_CHANGES: [&str; 4] = ["update/accepted", "update/delta", "update/documents", "delete/accepted"];
+/// The topics of a shadow that carry only responses.
+const SHADOW_RESPONSES: [&str; 4] = ["get/accepted", "get/rejected", "update/rejected", "delete/rejected"];
+pub(crate) const NOTIFY: &str = "jobs/notify";
+pub(crate) const NOTIFY_NEXT: &str = "jobs/notify-next";
+const JOB_REQUESTS: [&str; 4] = ["get", "start-next", "*/get", "*/update"];
+
+/// Splits a topic or filter into its thing and its subtopic.
+pub(crate) fn split(topic: &str) -> Option<(TwinId, &str)> {
+    let (thing, subtopic) = topic.strip_prefix("$aws/things/")?.split_once('/')?;
+    // A twin's id may contain these characters, but in a filter they are wildcards.
+    let thing = Some(thing).filter(|thing| !thing.contains(['+', '#']))?;
+    Some((TwinId::new(thing).ok()?, subtopic))
+}
+
+/// Parses the subtopic of a request; `None` if a client may not publish to it.
+pub(crate) fn request(subtopic: &str) -> Option<ThingRequest<'_>> {
+    let shadow = |name, kind| {
+        let kind = match kind {
+            "get" => ShadowRequestKind::Get,
+            "update" => ShadowRequestKind::Update,
+            "delete" => ShadowRequestKind::Delete,
+            _ => return None,
+        };
+        Some(ThingRequest::Shadow(name, kind))
+    };
+    let levels: Vec<&str> = subtopic.splitn(5, '/').collect();
+    match levels[..] {
+        ["shadow", kind] => shadow(None, kind),
+        ["shadow", "name", name, kind] => shadow(Some(name), kind),
+        ["jobs", "get"] => Some(ThingRequest::Job(JobRequest::ListPending)),
+        ["jobs", "start-next"] => Some(ThingRequest::Job(JobRequest::StartNext)),
+        ["jobs", id, "get"] => Some(ThingRequest::Job(JobRequest::Describe(id))),
+        ["jobs", id, "update"] => Some(ThingRequest::Job(JobRequest::Update(id))),
+        _ => None,
     }
 }
 
-/// The topics after `shadow/` that a client can subscribe to.
-const HEARD: [&str; 8] = [
-    "get/accepted",
-    "get/rejected",
-    "update/accepted",
-    "update/rejected",
-    "update/delta",
-    "update/documents",
-    "delete/accepted",
-    "delete/rejected",
-];
-
-/// The thing, and what stands behind `shadow/`. Named shadows have `name/...` there, which nothing here knows.
-pub(crate) fn split(topic: &str) -> Option<(TwinId, &str)> {
-    let (thing, rest) = topic.strip_prefix("$aws/things/")?.split_once('/')?;
-    // Both may stand in a twin's id, but in a filter they are wildcards.
-    let thing = Some(thing).filter(|thing| !thing.contains(['+', '#']))?;
-    Some((TwinId::new(thing).ok()?, rest.strip_prefix("shadow/")?))
+/// Is this a valid name of a shadow? AWS's own shadows, such as `$package`, are not supported.
+pub(crate) fn is_shadow_name(name: &str) -> bool {
+    (1..=SHADOW_NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":_-".contains(&byte))
 }
 
-/// Parses a topic into its thing and request; `None` if a client may not publish to it.
-pub(crate) fn request(topic: &str) -> Option<(TwinId, ShadowRequestKind)> {
-    let (thing, rest) = split(topic)?;
-    let request = [ShadowRequestKind::Get, ShadowRequestKind::Update, ShadowRequestKind::Delete]
-        .into_iter()
-        .find(|request| request.name() == rest)?;
-    Some((thing, request))
+/// Builds a whole topic.
+pub(crate) fn of(thing: &TwinId, subtopic: &str) -> String {
+    format!("$aws/things/{thing}/{subtopic}")
 }
 
-/// Builds the topic on which a client receives `heard` for this thing.
-pub(crate) fn of(thing: &TwinId, heard: &str) -> String {
-    format!("$aws/things/{thing}/shadow/{heard}")
+/// Builds the subtopic of a named or the classic shadow that ends in `suffix`.
+pub(crate) fn of_shadow(name: Option<&str>, suffix: &str) -> String {
+    match name {
+        Some(name) => format!("shadow/name/{name}/{suffix}"),
+        None => format!("shadow/{suffix}"),
+    }
 }
 
-/// Is there anything to hear for a filter, given by what stands behind `shadow/`?
+fn matches_shadow(filter: &str, name: Option<&str>, suffixes: [&str; 4]) -> bool {
+    suffixes.iter().any(|suffix| matches_levels(filter, &of_shadow(name, suffix), Some(ANY)))
+}
+
+/// Does a filter match a topic on which changes of this shadow are published?
+pub(crate) fn follows_shadow(filter: &str, name: Option<&str>) -> bool {
+    matches_shadow(filter, name, SHADOW_CHANGES)
+}
+
+/// Does a filter match a topic on which any change of the thing is published?
+pub(crate) fn follows_changes(filter: &str) -> bool {
+    follows_shadow(filter, None)
+        || follows_shadow(filter, Some(ANY))
+        || matches(filter, NOTIFY)
+        || matches(filter, NOTIFY_NEXT)
+}
+
+/// Does a filter match any subtopic on which the node publishes?
 pub(crate) fn is_filter(filter: &str) -> bool {
-    HEARD.iter().any(|heard| covers(filter, heard))
+    let matches_response = |request| {
+        ["accepted", "rejected"].iter().any(|end| matches_levels(filter, &format!("jobs/{request}/{end}"), Some(ANY)))
+    };
+    follows_changes(filter)
+        || [None, Some(ANY)].into_iter().any(|name| matches_shadow(filter, name, SHADOW_RESPONSES))
+        || JOB_REQUESTS.into_iter().any(matches_response)
 }
 
-/// Does a filter cover a topic? Both without wildcards at their beginnings.
-pub(crate) fn covers(filter: &str, topic: &str) -> bool {
+/// Does an MQTT filter match a topic? The special rule for topics that begin with `$` is left to the caller.
+pub(crate) fn matches(filter: &str, topic: &str) -> bool {
+    matches_levels(filter, topic, None)
+}
+
+/// A level of `topic` that equals `placeholder` matches any level of the filter.
+fn matches_levels(filter: &str, topic: &str, placeholder: Option<&str>) -> bool {
     let mut filter = filter.split('/');
     let mut topic = topic.split('/');
     loop {
         match (filter.next(), topic.next()) {
             (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
-            (Some(wanted), Some(level)) if wanted == level => {}
+            (Some(wanted), Some(level)) if wanted == "+" || wanted == level || Some(level) == placeholder => {}
             _ => return false,
         }
+    }
+}
+
+/// Says why a topic or filter that begins with `$` is refused, naming AWS's service if it is known.
+pub(crate) fn unsupported(topic: &str) -> &'static str {
+    let levels: Vec<&str> = topic.splitn(5, '/').collect();
+    match levels[..] {
+        ["$aws", "things", _, "streams", ..] => {
+            "AWS's MQTT file streams are not supported: name a URL in the job's document"
+        }
+        ["$aws", "things", _, "defender", ..] => "AWS IoT Device Defender is not supported",
+        ["$aws", "things", _, "tunnels", ..] => "AWS's secure tunneling is not supported",
+        ["$aws", "certificates" | "provisioning-templates", ..] => {
+            "AWS's fleet provisioning is not supported: register the thing with `twinctl aws thing`"
+        }
+        ["$aws", "commands", ..] => "AWS's commands are not supported: use a job, or the method `publish`",
+        ["$aws", "events", ..] => "AWS's event topics are not supported: use the REST API's events",
+        ["$aws", "things", ..] => "not a topic of one thing's shadows or jobs",
+        _ => "the topic belongs to an AWS service that is not supported",
     }
 }
 
@@ -78,23 +159,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_told_from_all_else() {
-        let lamp = TwinId::new("lamp-8").unwrap();
-        assert_eq!(request("$aws/things/lamp-8/shadow/update"), Some((lamp, ShadowRequestKind::Update)));
-        for other in [
-            "$aws/things/lamp-8/shadow/update/accepted",
-            "$aws/things/lamp-8/shadow/name/x/update",
-            "$aws/things//shadow/get",
-            "$aws/things/a b/shadow/get",
-            "dt/lamp-8",
-        ] {
+    fn only_request_topics_parse_as_requests() {
+        assert_eq!(request("shadow/update"), Some(ThingRequest::Shadow(None, ShadowRequestKind::Update)));
+        assert_eq!(request("shadow/name/x/get"), Some(ThingRequest::Shadow(Some("x"), ShadowRequestKind::Get)));
+        assert_eq!(request("jobs/$next/get"), Some(ThingRequest::Job(JobRequest::Describe("$next"))));
+        assert_eq!(request("jobs/get/update"), Some(ThingRequest::Job(JobRequest::Update("get"))));
+        for other in ["shadow/update/accepted", "shadow/name/x/update/delta", "jobs/notify", "jobs/j/update/accepted"] {
             assert_eq!(request(other), None, "{other}");
+        }
+        for other in
+            ["$aws/things//shadow/get", "$aws/things/a b/shadow/get", "$aws/things/+/jobs/get", "$aws/things/#", "dt/a"]
+        {
+            assert_eq!(split(other), None, "{other}");
         }
     }
 
     #[test]
-    fn filters_cover_what_mqtt_says_that_they_do() {
-        for (filter, topic, is_covered) in [
+    fn filters_match_by_mqtt_rules() {
+        for (filter, topic, is_matched) in [
             ("get/+", "get/accepted", true),
             ("get/+", "update/accepted", false),
             ("#", "update/delta", true),
@@ -103,10 +185,25 @@ mod tests {
             ("update/accepted", "update/accepted", true),
             ("update", "update/accepted", false),
             ("update/accepted/+", "update/accepted", false),
+            ("cmd/reboot", "cmd/*", false),
         ] {
-            assert_eq!(covers(filter, topic), is_covered, "{filter} {topic}");
+            assert_eq!(matches(filter, topic), is_matched, "{filter} {topic}");
         }
-        assert!(split("$aws/things/+/shadow/get/accepted").is_none() && split("$aws/things/#").is_none());
-        assert!(is_filter("get/+") && is_filter("#") && !is_filter("get") && !is_filter("name/x/get/accepted"));
+    }
+
+    #[test]
+    fn a_filter_is_granted_if_it_can_match_a_published_topic() {
+        for filter in
+            ["shadow/get/+", "shadow/name/x/get/+", "jobs/get/+", "jobs/$next/get/+", "jobs/+/update/accepted"]
+        {
+            assert!(is_filter(filter) && !follows_changes(filter), "{filter}");
+        }
+        for filter in ["#", "shadow/#", "shadow/name/+/update/delta", "jobs/notify-next", "jobs/#"] {
+            assert!(is_filter(filter) && follows_changes(filter), "{filter}");
+        }
+        for filter in ["shadow/get", "shadow/name/x/get", "jobs/j/update", "streams/+/data/json"] {
+            assert!(!is_filter(filter), "{filter}");
+        }
+        assert!(unsupported("$aws/things/t/streams/s/get/json").contains("file streams"));
     }
 }

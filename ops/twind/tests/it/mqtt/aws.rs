@@ -199,9 +199,10 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
     for (filter, granted) in [
         (topic("lamp-8", "get/+"), 1),
         (topic("lamp-9", "get/+"), 128),
-        (topic("lamp-8", "name/x/get/accepted"), 128),
+        (topic("lamp-9", "name/x/get/accepted"), 128),
+        ("$aws/things/lamp-9/jobs/notify-next".to_owned(), 128),
         (topic("+", "get/accepted"), 128),
-        ("#".to_owned(), 128),
+        ("$aws/things/#".to_owned(), 128),
     ] {
         assert_eq!(client.subscribe(&filter), granted, "{filter}");
     }
@@ -275,7 +276,8 @@ fn firmware_that_also_publishes_elsewhere_or_has_a_will_has_its_shadow() {
     let mut client = Client::connect_as(&node, &certificate);
     assert_eq!(client.sign_in_with_will("app", "", ""), [0, 0]);
     client.subscribe(&topic("lamp-8", "update/accepted"));
-    for elsewhere in ["dt/lamp-8/temperature", "$aws/things/lamp-8/jobs/get", &topic("lamp-8", "name/x/update")] {
+    for elsewhere in ["dt/lamp-8/temperature", "$aws/things/lamp-8/streams/s/get/json", "$aws/certificates/create/json"]
+    {
         client.publish(elsewhere, "{}");
     }
     client.publish_unanswered("dt/lamp-8/temperature", "{}");
@@ -285,7 +287,7 @@ fn firmware_that_also_publishes_elsewhere_or_has_a_will_has_its_shadow() {
     client.send(0x33, &update);
     assert_eq!(client.read(), Some((0x40, vec![0, 9])));
     assert_eq!(client.hear().1["state"], json!({ "reported": { "on": 1 } }));
-    node.is_told("lamp-8/jobs/get");
+    node.is_told("MQTT file streams are not supported");
     let refused = node.twind.metric(r#"twinmesh_security_events_total{event="messages-refused"}"#);
     assert_eq!(refused, 1, "once for a connection, or what else is refused would not be seen");
 }
@@ -315,7 +317,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
         );
     }
     node.grant_thing_access("lamp-9", &certificate, false);
-    for topic in ["dt/ambiguous", "$aws/things/lamp-8/jobs/get"] {
+    for topic in ["dt/ambiguous", "$aws/things/lamp-8/defender/metrics/json"] {
         assert_eq!(publish5(&mut clients[0], topic, "{}").0, PubackReasonCode::NotAuthorized, "{topic}");
     }
     node.is_told("dt/ambiguous");

@@ -1,4 +1,4 @@
-"""A client of AWS IoT's device shadows that does what each line of standard input says, and answers with a line of JSON.
+"""A client of AWS IoT's device shadows and jobs that does what each line of standard input says, and answers with a line of JSON.
 
 Arguments: MQTT's version (3 or 5), host, port (empty: the SDK's own), file of the CA, client id, file of the certificate and of its key. What the client hears
 unasked is a line as well.
@@ -13,6 +13,7 @@ from awsiot import (
     ModeledClass,
     ServiceStreamOptions,
     V2ServiceException,
+    iotjobs,
     iotshadow,
     mqtt5_client_builder,
     mqtt_connection_builder,
@@ -27,6 +28,8 @@ def plain(value):
     if isinstance(value, ModeledClass):
         members = {name: getattr(value, name) for name in value.__slots__}
         return {name: plain(member) for name, member in members.items() if member is not None}
+    if isinstance(value, list):
+        return [plain(item) for item in value]
     return value.timestamp() if hasattr(value, "timestamp") else value
 
 
@@ -57,30 +60,81 @@ def publish(topic: str, body: str) -> None:
     connection.publish(topic, body, mqtt.QoS.AT_LEAST_ONCE)[0].result(TIMEOUT_S)
 
 
+def open_stream(create, request, what):
+    """Returns once the stream is subscribed."""
+    established = threading.Event()
+    options = ServiceStreamOptions(
+        incoming_event_listener=lambda event: say(what, event),
+        subscription_status_listener=lambda _: established.set(),
+    )
+    stream = create(request, options)
+    stream.open()
+    streams.append(stream)
+    assert established.wait(TIMEOUT_S)
+
+
 def listen(thing):
-    """Returns once both streams are subscribed."""
-    both = [
-        (client.create_shadow_delta_updated_stream, iotshadow.ShadowDeltaUpdatedSubscriptionRequest, "delta"),
-        (client.create_shadow_updated_stream, iotshadow.ShadowUpdatedSubscriptionRequest, "updated"),
-    ]
-    for create, request, what in both:
-        established = threading.Event()
-        options = ServiceStreamOptions(
-            incoming_event_listener=lambda event, what=what: say(what, event),
-            subscription_status_listener=lambda status, established=established: established.set(),
-        )
-        stream = create(request(thing_name=thing), options)
-        stream.open()
-        streams.append(stream)
-        assert established.wait(TIMEOUT_S)
+    request = iotshadow.ShadowDeltaUpdatedSubscriptionRequest(thing_name=thing)
+    open_stream(client.create_shadow_delta_updated_stream, request, "delta")
+    request = iotshadow.ShadowUpdatedSubscriptionRequest(thing_name=thing)
+    open_stream(client.create_shadow_updated_stream, request, "updated")
+
+
+def listen_named(thing, name):
+    request = iotshadow.NamedShadowDeltaUpdatedSubscriptionRequest(thing_name=thing, shadow_name=name)
+    open_stream(client.create_named_shadow_delta_updated_stream, request, "delta")
+
+
+def update_named(thing, name, state):
+    state = iotshadow.ShadowState(**state)
+    request = iotshadow.UpdateNamedShadowRequest(thing_name=thing, shadow_name=name, state=state)
+    return client.update_named_shadow(request).result(TIMEOUT_S)
+
+
+def get_named(thing, name):
+    request = iotshadow.GetNamedShadowRequest(thing_name=thing, shadow_name=name)
+    return client.get_named_shadow(request).result(TIMEOUT_S)
+
+
+def delete_named(thing, name):
+    request = iotshadow.DeleteNamedShadowRequest(thing_name=thing, shadow_name=name)
+    return client.delete_named_shadow(request).result(TIMEOUT_S)
+
+
+def listen_jobs(thing):
+    request = iotjobs.NextJobExecutionChangedSubscriptionRequest(thing_name=thing)
+    open_stream(jobs.create_next_job_execution_changed_stream, request, "next_job")
+
+
+def pending_jobs(thing):
+    request = iotjobs.GetPendingJobExecutionsRequest(thing_name=thing)
+    return jobs.get_pending_job_executions(request).result(TIMEOUT_S)
+
+
+def start_next(thing):
+    request = iotjobs.StartNextPendingJobExecutionRequest(thing_name=thing)
+    return jobs.start_next_pending_job_execution(request).result(TIMEOUT_S)
+
+
+def describe_job(thing, job):
+    request = iotjobs.DescribeJobExecutionRequest(thing_name=thing, job_id=job)
+    return jobs.describe_job_execution(request).result(TIMEOUT_S)
+
+
+def update_job(thing, job, status, details, version):
+    request = iotjobs.UpdateJobExecutionRequest(
+        thing_name=thing, job_id=job, status=status, status_details=details, expected_version=version
+    )
+    return jobs.update_job_execution(request).result(TIMEOUT_S)
 
 
 version, host, port, ca, client_id, certificate, key = sys.argv[1:]
 server = {"endpoint": host, "port": int(port) if port else None, "ca_filepath": ca, "client_id": client_id}
 streams = []
-# Both end when nothing refers to them.
+# These close when nothing refers to them.
 connection = None
 client = None
+jobs = None
 
 
 def connect3():
@@ -112,11 +166,12 @@ def connect5():
 
 
 def connect():
-    global client, connection
+    global client, connection, jobs
     connection = connect5() if version == "5" else connect3()
     options = mqtt_request_response.ClientOptions(2, 4)
     options.operation_timeout_in_seconds = TIMEOUT_S
     client = iotshadow.IotShadowClientV2(connection, options)
+    jobs = iotjobs.IotJobsClientV2(connection, options)
 
 
 def connect_signed():
@@ -134,6 +189,15 @@ verbs = {
     "update": update,
     "delete": delete,
     "listen": listen,
+    "listen_named": listen_named,
+    "update_named": update_named,
+    "get_named": get_named,
+    "delete_named": delete_named,
+    "listen_jobs": listen_jobs,
+    "pending_jobs": pending_jobs,
+    "start_next": start_next,
+    "describe_job": describe_job,
+    "update_job": update_job,
 }
 for line in sys.stdin:
     verb, *arguments = json.loads(line)

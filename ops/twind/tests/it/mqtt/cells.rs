@@ -9,9 +9,8 @@ use super::azure_by_hand::token;
 use super::certificate::Certificate;
 use super::client::Client;
 use super::hub_by_hand::Office;
-use super::standby::join;
+use super::standby::three_voters;
 use super::{Node, unused_host};
-use crate::cluster::three::free_udp;
 
 /// Asks until the answer has one of these statuses: the lead may move at any time, and a node be about to hear of what was made.
 fn done(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -> Value {
@@ -21,19 +20,10 @@ fn done(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -
 
 /// Three nodes with a cell `berlin` beside the first, and its store.
 fn three(dir: &tempfile::TempDir) -> [Node; 3] {
-    let at = free_udp().to_string();
     let host = unused_host();
     // For back offices of Azure's.
     let https = format!("{host}:443");
-    let more = ["--node-name", "n1", "--peer", &at, "--mqtt-https", &https];
-    let first = Node::start_at(&dir.path().join("n1"), host, &more);
-    let member = |name| join(&first, &at, dir.path(), name, &["--peer", &free_udp().to_string()]);
-    let (second, third) = (member("n2"), member("n3"));
-    let votes = || {
-        let (_, listed) = first.twind.request("GET", "nodes", None);
-        listed["nodes"].as_array().map_or(0, |nodes| nodes.iter().filter(|node| node["voter"] == true).count())
-    };
-    wait_for("three nodes vote", votes, |votes| *votes == 3);
+    let [first, second, third] = three_voters(dir, host, &["--mqtt-https", &https]);
     // 400: it was added, and the answer was lost.
     done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
     done(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);

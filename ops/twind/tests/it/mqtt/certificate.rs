@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use twin_transports::auth::{hex, read_certificate};
 
@@ -28,7 +28,10 @@ impl Certificate {
     fn ending(dir: &Path, name: &str, key: KeyPair, year: i32) -> Self {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.not_after = date_time_ymd(year, 1, 1);
-        let certificate = params.self_signed(&key).unwrap();
+        Self::saved(dir, name, &params.self_signed(&key).unwrap(), key)
+    }
+
+    fn saved(dir: &Path, name: &str, certificate: &rcgen::Certificate, key: KeyPair) -> Self {
         let (file, key_file) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
         std::fs::write(&file, certificate.pem()).unwrap();
         std::fs::write(&key_file, key.serialize_pem()).unwrap();
@@ -43,5 +46,35 @@ impl Certificate {
     /// For a client of the tests' own.
     pub fn identity(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         (vec![self.der.clone()], PrivateKeyDer::try_from(self.key.serialize_der()).unwrap())
+    }
+}
+
+/// A CA that issues devices' certificates.
+pub struct Authority {
+    pub pem: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+fn named(common_name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}
+
+impl Authority {
+    pub fn new(name: &str) -> Self {
+        let mut params = named(name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        Self { pem: params.self_signed(&key).unwrap().pem(), issuer: Issuer::new(params, key) }
+    }
+
+    /// Issues a certificate with this common name, after `adjust` has edited its parameters.
+    pub fn issue(&self, dir: &Path, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> Certificate {
+        let mut params = named(name);
+        params.use_authority_key_identifier_extension = true;
+        adjust(&mut params);
+        let key = KeyPair::generate().unwrap();
+        Certificate::saved(dir, name, &params.signed_by(&key, &self.issuer).unwrap(), key)
     }
 }

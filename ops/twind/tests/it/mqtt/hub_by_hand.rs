@@ -165,14 +165,11 @@ fn a_call_has_the_payload_that_was_written_or_none() {
 }
 
 #[test]
-fn the_provisioning_service_is_refused_by_its_name() {
+fn provisioning_over_https_is_refused_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let (status, refused) = Office::new(&node).ask("PUT /0ne0000/registrations/lamp-7/register", "", "{}");
     assert!(status == 404 && refused["Message"].as_str().unwrap().contains("Provisioning Service"), "{refused}");
-    let user = "0ne0000/registrations/lamp-7/api-version=2019-03-31&ClientVersion=x";
-    assert_eq!(Client::connect(&node).sign_in_as("lamp-7", user, "x", true), [0, 2]);
-    node.is_told("Provisioning Service");
 }
 
 #[test]

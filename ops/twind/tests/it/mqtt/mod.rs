@@ -2,6 +2,7 @@
 
 mod after_restore;
 mod aws;
+mod aws_jobs;
 mod aws_sessions;
 mod azure;
 mod azure_by_hand;
@@ -19,6 +20,7 @@ mod mosquitto;
 mod node_sdk;
 mod one_twin;
 mod plain;
+mod provisioning;
 mod quic;
 mod readings;
 mod sdk;

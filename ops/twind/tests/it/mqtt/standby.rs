@@ -20,6 +20,20 @@ pub fn two(dir: &tempfile::TempDir) -> (Node, Node) {
     (active, standby)
 }
 
+/// Three nodes that all vote. The first is the active one, and has this host and these flags.
+pub fn three_voters(dir: &tempfile::TempDir, host: String, more: &[&str]) -> [Node; 3] {
+    let at = free_udp().to_string();
+    let first = Node::start_at(&dir.path().join("n1"), host, &[&["--node-name", "n1", "--peer", &at], more].concat());
+    let member = |name| join(&first, &at, dir.path(), name, &["--peer", &free_udp().to_string()]);
+    let (second, third) = (member("n2"), member("n3"));
+    let votes = || {
+        let (_, listed) = first.twind.request("GET", "nodes", None);
+        listed["nodes"].as_array().map_or(0, |nodes| nodes.iter().filter(|node| node["voter"] == true).count())
+    };
+    wait_for("three nodes vote", votes, |votes| *votes == 3);
+    [first, second, third]
+}
+
 /// A node that joins a cluster's first one, which the others reach there.
 pub fn join(first: &Node, at: &str, dir: &Path, name: &str, peer: &[&str]) -> Node {
     join_as(unused_host(), first, at, dir, name, peer)

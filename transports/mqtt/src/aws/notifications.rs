@@ -1,0 +1,93 @@
+//! Derives the messages for a thing's subscribers by comparing the state that they were last sent with the current one.
+
+use std::collections::BTreeSet;
+
+use twin_core::aws::{JobExecution, JobStatus};
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+use twin_core::value::Value;
+
+use super::body::{self, Shadow, ThingState, stamped};
+use super::jobs;
+use super::request::ClientToken;
+use super::topic;
+
+/// A subtopic and a body.
+pub(super) type Notification = (String, Value);
+
+/// A client's own write to a shadow.
+pub(super) struct OwnUpdate {
+    /// The shadow's name; `None` for the classic shadow.
+    pub(super) shadow: Option<Box<str>>,
+    pub(super) token: ClientToken,
+    /// The thing's version before the write.
+    pub(super) before: u64,
+}
+
+/// The messages for a new subscriber: each shadow's delta, and a job that has not started. No messages are queued for an offline client, so
+/// these replace the ones that it has missed.
+pub(super) fn outstanding(thing: &TwinId, state: &ThingState, now: WallTime) -> Vec<Notification> {
+    let delta = |name| Some((topic::of_shadow(name, "update/delta"), state.shadow(name).difference(None, now)?));
+    let mut messages: Vec<_> = state.shadow_names().filter_map(delta).collect();
+    if let Some(job) = state.job().filter(|job| job.status == JobStatus::Queued) {
+        messages.extend(of_job(thing, Some(&job), now));
+    }
+    messages
+}
+
+/// The messages for a change from `previous`, which is `None` if the thing had no twin. `follows` selects the shadows to compare.
+pub(super) fn of_change(
+    thing: &TwinId,
+    previous: Option<&ThingState>,
+    current: &ThingState,
+    own: Option<&OwnUpdate>,
+    follows: impl Fn(Option<&str>) -> bool,
+    now: WallTime,
+) -> Vec<Notification> {
+    let mut names: BTreeSet<_> = previous.into_iter().chain([current]).flat_map(ThingState::shadow_names).collect();
+    names.extend(own.map(|own| own.shadow.as_deref()));
+    let mut messages = Vec::new();
+    for name in names.into_iter().filter(|name| follows(*name)) {
+        let own = own.filter(|own| own.shadow.as_deref() == name);
+        let changes = of_shadow(previous.map(|state| state.shadow(name)), &current.shadow(name), own, now);
+        messages.extend(changes.into_iter().map(|(suffix, body)| (topic::of_shadow(name, suffix), body)));
+    }
+    let pending = |state: &ThingState| state.job().filter(|job| job.status.is_pending());
+    let job = pending(current);
+    if previous.and_then(pending).map(|job| job.written) != job.as_ref().map(|job| job.written) {
+        messages.extend(of_job(thing, job.as_ref(), now));
+    }
+    messages
+}
+
+fn of_job(thing: &TwinId, pending: Option<&JobExecution>, now: WallTime) -> [Notification; 2] {
+    [
+        (topic::NOTIFY.to_owned(), stamped(jobs::with_jobs(pending), None, now)),
+        (topic::NOTIFY_NEXT.to_owned(), stamped(jobs::with_execution(thing, pending, true), None, now)),
+    ]
+}
+
+fn of_shadow(
+    previous: Option<Shadow>,
+    current: &Shadow,
+    own: Option<&OwnUpdate>,
+    now: WallTime,
+) -> Vec<(&'static str, Value)> {
+    let is_new = previous.is_none();
+    let previous = previous.or_else(|| (own.is_some() || current.exists()).then(Shadow::none));
+    // A client is notified of its own update even if that changed nothing.
+    let Some(previous) = previous.filter(|previous| own.is_some() || current.was_written_since(previous)) else {
+        return Vec::new();
+    };
+    let token = own.and_then(|own| own.token.as_deref());
+    // The delta comes first: older SDKs drop a delta whose version they already know.
+    let mut messages = Vec::from_iter(current.difference(token, now).map(|delta| ("update/delta", delta)));
+    messages.push(("update/documents", body::documents(&previous, current, token, now)));
+    if own.is_none_or(|own| !is_new && own.before != previous.version) {
+        messages.extend(body::changed(&previous, current, now).map(|changed| ("update/accepted", changed)));
+        if previous.exists() && !current.exists() {
+            messages.push(("delete/accepted", body::deleted(current.version, None, now)));
+        }
+    }
+    messages
+}

@@ -1,0 +1,65 @@
+//! Routes a client's PUBLISH to the shadows, the job or the custom topics, and sends the response.
+
+use mqtt_proto::QoS;
+use tokio::io::{AsyncRead, AsyncWrite};
+use twin_core::value::Value;
+use twin_core::view::TwinView;
+use twin_transports::server::SessionBackend;
+
+use super::notifications::OwnUpdate;
+use super::session::{AwsClientSession, not_its_own};
+use super::topic::{self, JobRequest, ShadowRequestKind, ThingRequest};
+use crate::ended::DisconnectReason;
+use crate::packet::PublishPacket;
+
+/// The response to a shadow or job request.
+pub(super) enum Response {
+    /// `update` is set if the request wrote a shadow, and has the twin afterwards.
+    Accepted { body: Value, update: Option<(TwinView, OwnUpdate)> },
+    /// `reason` is for the audit log.
+    Rejected { body: Value, reason: String },
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    pub(super) async fn publish(&mut self, publish: PublishPacket) -> Result<(), DisconnectReason> {
+        let PublishPacket { qos_pid, topic, payload } = publish;
+        if qos_pid.qos() == QoS::Level2 {
+            return Err(DisconnectReason::QoS2);
+        }
+        let parsed =
+            topic::split(&topic).and_then(|(thing, subtopic)| Some((thing, subtopic, topic::request(subtopic)?)));
+        let Some((thing, subtopic, request)) = parsed else {
+            return self.publish_custom(qos_pid.pid(), &topic, payload).await;
+        };
+        if !self.may_access_thing(&thing).await? {
+            return Err(not_its_own(&thing));
+        }
+        let response = match request {
+            ThingRequest::Shadow(name, kind) => self.shadow_request(&thing, name, kind, payload).await?,
+            ThingRequest::Job(request) => self.job_request(&thing, request, payload).await?,
+        };
+        if let Some(packet) = qos_pid.pid() {
+            self.wire.puback(packet, None).await?;
+        }
+        match response {
+            Response::Accepted { body, update } => {
+                if let Some((view, own)) = update {
+                    self.notify(&thing, view, Some(&own)).await?;
+                }
+                self.send(&thing, &format!("{subtopic}/accepted"), &body).await
+            }
+            Response::Rejected { body, reason } => {
+                let rejected = format!("{subtopic}/rejected");
+                let is_update = matches!(
+                    request,
+                    ThingRequest::Shadow(_, ShadowRequestKind::Update) | ThingRequest::Job(JobRequest::Update(_))
+                );
+                // Without the audit log, nobody would learn of this refusal.
+                if is_update && !self.things.get(&thing).is_some_and(|thing| thing.hears(&rejected)) {
+                    self.refused(&format!("update of thing {thing} refused: {reason}"));
+                }
+                self.send(&thing, &rejected, &body).await
+            }
+        }
+    }
+}
