@@ -6,8 +6,8 @@ mod execution;
 mod job;
 
 pub use execution::{JobExecution, JobStatus};
-pub(crate) use job::{check_job_write, is_job_written, refuse_job, with_job_cancelled};
-pub use job::{is_in_job, is_valid_job_id};
+pub(crate) use job::{check_job_write, is_job_written, with_job_cancelled};
+pub use job::{is_in_job, is_valid_job_id, refuse_job, sets_job};
 
 use crate::command::{ChangeKind, SectionChange};
 use crate::merge::merge_patch;

@@ -1,6 +1,7 @@
 //! Checks a plan, or a line of a list, before it is stored.
 
 use twin_content::Contents;
+use twin_core::aws;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::content::{ContentId, NAME_PREFIX, names_in_value};
 use twin_core::limits::CALL_BYTES_MAX;
@@ -46,8 +47,16 @@ pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
     features.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
 }
 
+/// Checks a line of a list. It cannot set an AWS job, because a restore must recognise such a change by its plan.
+pub(crate) fn check_line(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
+    if desired.is_some_and(aws::sets_job) {
+        return Err(aws::refuse_job());
+    }
+    check_patches(tags, desired)
+}
+
 /// Refuses patches that no twin could take, that are wrapped in their section's name, or that have a truncated content name.
-pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
+fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
     check_unwrapped("tags", tags, &["tags"])?;
     check_unwrapped("desired", desired, &DESIRED_WRAPPERS)?;
     if let Some(name) = desired.and_then(truncated_content_name) {

@@ -107,6 +107,10 @@ mod tests {
         let mut calls = row.clone();
         calls.plan.method = Some(crate::ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1 });
         assert_eq!(restored(&calls).stage, ChangeStage::Cancelled);
+        let mut job = row.clone();
+        job.plan.desired = twin_core::json::parse(br#"{"aws:job": {"id": "a", "document": "{}"}}"#, "test").ok();
+        assert_eq!(restored(&job).stage, ChangeStage::Cancelled);
+        assert!(crate::checks::check_line(None, job.plan.desired.as_ref()).is_err());
         let over = ChangeRow { stage: ChangeStage::Completed, ..row };
         assert_eq!(restored(&over), over);
         let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));

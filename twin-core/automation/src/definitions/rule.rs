@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use twin_core::alarm::Severity;
+use twin_core::aws;
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
 use twin_core::merge::ops_of_patch;
@@ -246,6 +247,9 @@ fn leaves(body: &Body<'_>, member: &str) -> Result<Vec<(Path, Value)>, Refusal> 
     let Some(patch) = body.read(member, "a JSON object", |patch| patch.as_object().map(|_| patch))? else {
         return Ok(Vec::new());
     };
+    if aws::sets_job(patch) {
+        return Err(body.invalid(member, aws::refuse_job().to_string()));
+    }
     let ops = ops_of_patch(patch.clone());
     check_ops(&ops, SectionKind::Desired).map_err(|violation| body.invalid(member, violation.to_string()))?;
     let leaf = |op| match op {

@@ -8,6 +8,7 @@ mod site_tags;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twin_core::aws;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::id_pattern::{self, IdPattern};
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -151,6 +152,9 @@ fn section(body: &Body<'_>, kind: SectionKind) -> Result<Members, Refusal> {
     let members = body.read(kind.name(), "an object", Value::as_object)?.cloned().unwrap_or_default();
     let invalid = |violation: RuleViolation| body.invalid(kind.name(), Refusal::from(violation).to_string());
     check_section(&Value::Object(members.clone()), kind).map_err(invalid)?;
+    if kind == SectionKind::Desired && members.contains_key(aws::JOB) {
+        return Err(body.invalid(kind.name(), aws::refuse_job().to_string()));
+    }
     Ok(members)
 }
 

@@ -1,6 +1,6 @@
 //! Mistakes in definitions.
 
-use twin_automation::DefinitionKind::{Filter, Rule, Series, Sink};
+use twin_automation::DefinitionKind::{Filter, Rule, Series, Sink, Template};
 use twin_automation::limits::READING_BYTES_MAX;
 use twin_automation::{DefinitionSet, Definitions, SinkFormat};
 use twin_core::refusal::Refusal;
@@ -22,6 +22,16 @@ fn a_mistake_is_refused_with_its_place_and_changes_nothing() {
         (Rule, r#"{"where": "properties.reported.t > 8", "silentFor": "PT1H", "alarm": {}}"#, "/where"),
         (Filter, r#"{"desired": {"properties": {"sku": {"pattern": "x"}}}}"#, "/desired/properties/sku/pattern"),
         (Rule, r#"{"when": "properties.desired.fan = false", "desired": {"fan": true}}"#, ""),
+        (
+            Rule,
+            r#"{"when": "properties.reported.t > 8", "desired": {"aws:job": {"id": "a", "document": "{}"}}}"#,
+            "/desired",
+        ),
+        (
+            twin_automation::DefinitionKind::Template,
+            r#"{"id": "f-*", "desired": {"aws:job": {"id": "a", "document": "{}"}}}"#,
+            "/desired",
+        ),
         (Filter, r#"{"desired": {"type": []}}"#, "/desired/type"),
         (Series, r#"{"path": "temperature"}"#, "/path"),
         (Series, r#"{"path": "properties.reported.t", "step": "PT1S"}"#, "/step"),

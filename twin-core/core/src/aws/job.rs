@@ -80,12 +80,16 @@ pub(crate) fn is_job_written(desired: Option<&Section<Versioned>>, at: &Path, va
     job_in(value).is_some_and(|job| desired.and_then(|desired| desired.get(&job_path())).as_ref() != Some(job))
 }
 
-/// The refusal for a caller that is limited to sites.
-pub(crate) fn refuse_job() -> Refusal {
-    violation(
-        "aws-job-scope",
-        "a job can run commands on the device: set it with a token that is not limited to sites".to_owned(),
-    )
+/// The refusal for a writer that may not set a job.
+pub fn refuse_job() -> Refusal {
+    let message = "an AWS job can run commands on the device, so only a change or a request with a token that is not limited \
+                   to sites can set one; rules, behaviours, templates, lists and edits in a store cannot";
+    violation("aws-job-scope", message.to_owned())
+}
+
+/// Does this patch of `desired` set a job?
+pub fn sets_job(patch: &Value) -> bool {
+    job_in(patch).is_some()
 }
 
 impl SectionChange {

@@ -41,7 +41,8 @@ impl<S: PropertyMetadata> Section<S> {
             Op::Replace { path, value: value @ Value::Object(_) } => ops_of_patch_at(path, value.clone()),
             op => vec![op.clone()],
         });
-        let mut again: Vec<Op> = set_leaves.filter(sets_leaf).collect();
+        // A new version would make the device run an AWS job again.
+        let mut again: Vec<Op> = set_leaves.filter(|op| sets_leaf(op) && !crate::aws::is_in_job(op.path())).collect();
         let version = self.version.next();
         let mut effective = self.apply(ops, now)?.unwrap_or_default();
         // Skip the properties that have just changed, which count already, and those that a later operation overwrote

@@ -171,8 +171,8 @@ impl<'a> HookedTurn<'a> {
         author: Author,
         check: Option<WriteCheck<'_>>,
     ) -> Result<(), Refusal> {
-        // An edit in a store is limited to that site, like a site's token.
-        if author.gateway.is_some() && crate::aws::is_job_written(self.twin.desired(), &Path::root(), &patch) {
+        // Whoever reaches one site can trigger rules, behaviours and edits.
+        if crate::aws::is_job_written(self.twin.desired(), &Path::root(), &patch) {
             return Err(crate::aws::refuse_job());
         }
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });

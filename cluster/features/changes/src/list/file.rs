@@ -25,7 +25,7 @@ use twin_storage::{ClusterFeature, Family, RowChange};
 
 use super::upload::check_twin_count;
 use super::{ChangeList, TwinLocation};
-use crate::checks::{check_patches, not_uploaded};
+use crate::checks::{check_line, not_uploaded};
 use crate::limits::LIST_PART_TWINS;
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 use crate::{ChangePreview, Changes};
@@ -213,10 +213,7 @@ impl Changes {
             let missing = self.missing_content(with_content)?;
             let converted = patches.and_then(|RowPatches { tags, desired }| {
                 missing
-                    .map_or_else(
-                        || check_patches(tags.as_ref(), desired.as_ref()),
-                        |content| Err(not_uploaded(content)),
-                    )
+                    .map_or_else(|| check_line(tags.as_ref(), desired.as_ref()), |content| Err(not_uploaded(content)))
                     .map_err(|refusal| ListProblem::new(refusal.code(), refusal.to_string()))
             });
             is_valid.push(converted.is_ok());

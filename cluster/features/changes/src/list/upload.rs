@@ -23,7 +23,7 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::TwinLocation;
-use crate::checks::{check_patches, not_uploaded};
+use crate::checks::{check_line, not_uploaded};
 use crate::feature::Changes;
 use crate::limits::{CHANGE_TWINS_MAX, LIST_SWEEP_WAIT};
 use crate::model::{ChangeStage, ChangeTwinRow};
@@ -257,7 +257,7 @@ fn fault_of(
     tags: Option<&Value>,
     desired: Option<&Value>,
 ) -> Result<Option<ListFault>, twin_core::view::ViewError> {
-    if let Err(refusal) = check_patches(tags, desired) {
+    if let Err(refusal) = check_line(tags, desired) {
         return Ok(Some(ListFault::Refused(refusal)));
     }
     let text = desired.map(|desired| text_for_number(stored, desired, &Path::root())).transpose()?.flatten();

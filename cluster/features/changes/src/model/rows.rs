@@ -222,8 +222,8 @@ impl ChangeRow {
     pub(crate) fn restored(self) -> Self {
         let stage = match self.stage {
             ChangeStage::Completed | ChangeStage::Cancelled => return self,
-            // Devices may have been called since the backup, and none is called twice.
-            _ if self.plan.method.is_some() => {
+            // Devices may have been called or run an AWS job since the backup, and neither may happen twice.
+            _ if self.plan.method.is_some() || self.plan.desired.as_ref().is_some_and(twin_core::aws::sets_job) => {
                 let ended_at = self.made_at.max(self.begun_at);
                 return Self { stage: ChangeStage::Cancelled, hold: None, ended_at, ..self };
             }

@@ -80,6 +80,7 @@ fn a_failed_job_is_rejected_until_its_id_or_document_changes() {
         report(&mut twin, JobStatus::Failed, Some(&format!(r#"{{"log": "{}"}}"#, "ü".repeat(2000))));
         assert_eq!(twin.convergence("/aws:job/id"), "rejected");
         roll_out(&mut twin, job("a", "1"));
+        twin.patch("", ChangeKind::Replace(job("a", "1")).again()).answer.unwrap();
         assert_eq!(status(&twin), Some(("a".into(), JobStatus::Failed)), "the same job does not run again");
         roll_out(&mut twin, job(id, url));
         let next = execution(&twin).unwrap();
@@ -150,13 +151,12 @@ fn a_caller_limited_to_a_site_can_keep_or_cancel_a_job_but_not_set_one() {
         holder_is_offline: false,
         open_changes: OpenChanges::NONE,
     };
-    let in_store = Author { gateway: Some("g".into()), ..Author::default() };
-    let edit = HookedTurn::new(&mut twin.twin, context, &OwnerTime::default, false).patch_desired(
+    let by_hook = HookedTurn::new(&mut twin.twin, context, &OwnerTime::default, false).patch_desired(
         job("b", "1"),
-        in_store,
+        Author::default(),
         None,
     );
-    assert_eq!(rule(edit.unwrap_err()), "aws-job-scope");
+    assert_eq!(rule(by_hook.unwrap_err()), "aws-job-scope");
     twin.step(in_site(put(job("a", "1")))).answer.unwrap();
     twin.step(in_site(patch("/aws:job", ChangeKind::Remove))).answer.unwrap();
     assert_eq!(status(&twin), None);
