@@ -1,4 +1,5 @@
-//! Ends connections of devices that would not be let in any more: their token has ended, or others than their credentials let them in by now.
+//! Disconnects devices whose login is no longer valid, because their token has expired or their credentials have
+//! changed.
 
 use std::sync::Arc;
 
@@ -16,14 +17,14 @@ use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
 use crate::options::CredentialLookup;
 use crate::serve::MqttServerState;
 
-/// Why a device was let in.
+/// The credentials with which a device logged in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoginEvidence {
-    /// Key that it showed, itself or by a token.
+    /// The device's own key, if it sent that as its password or signed its token with it.
     pub(crate) key: Option<DeviceKey>,
-    /// Credentials that were registered for the device.
+    /// The credentials that were registered for the device at login.
     pub(crate) credentials: DeviceCredentials,
-    /// End of the token that the device showed.
+    /// The expiry time of the device's token.
     pub(crate) token_ends_at: Option<WallTime>,
     /// The device's proof, if a group credential admits it rather than its own.
     pub(crate) group: Option<GroupEvidence>,
@@ -35,7 +36,7 @@ impl LoginEvidence {
         self.group.as_ref().is_some_and(|evidence| !evidence.is_admitted(groups, device, site))
     }
 
-    /// Returns why the login is no longer valid; `None`: it still is.
+    /// Returns why the login is no longer valid, or `None` if it still is.
     fn ended(
         &self,
         device: &TwinId,
@@ -54,13 +55,13 @@ impl LoginEvidence {
         match registered.of_device(device) {
             Some(credentials) if credentials.is_disabled => Some(DISABLED),
             Some(credentials) if credentials != self.credentials => Some(OTHER_CREDENTIALS),
-            // They may be unreadable for a moment.
+            // Credentials that are temporarily unreadable do not end the login.
             _ => None,
         }
     }
 }
 
-/// Looks at all devices from time to time, until the server stops.
+/// Checks the logins of all connected devices periodically, until the server stops.
 pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Azure IoT Hub's topics and bodies. Versions are short there: some SDKs read them as integers of 32 bits.
+//! Azure IoT Hub's topics and bodies. Versions are shortened, because some SDKs read them as 32-bit integers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,16 +21,16 @@ use crate::packet::MqttWill;
 use crate::plain;
 use crate::text::{field, url_decoded};
 
-/// The device listens for answers about its twin. They are sent whether it does or not.
+/// The topic filter for responses to twin requests. They are sent even without a subscription.
 pub(crate) const TWIN_ANSWERS: &str = "$iothub/twin/res/#";
 /// The topic filter for desired changes.
 pub(crate) const DESIRED: &str = "$iothub/twin/PATCH/properties/desired/#";
 /// The topic filter for method calls.
 pub(crate) const CALLS: &str = "$iothub/methods/POST/#";
-/// The name of telemetry among a twin's events.
+/// The event name under which a twin emits telemetry.
 pub(crate) const TELEMETRY: &str = "telemetry";
 
-/// Does the device listen for messages that a back office sends to it?
+/// Whether this is the device's topic filter for cloud-to-device messages.
 pub(crate) fn is_for_messages(filter: &str, device: &TwinId) -> bool {
     let rest = filter.strip_prefix("devices/").and_then(|rest| rest.strip_prefix(device.as_str()));
     rest == Some("/messages/devicebound/#")
@@ -68,7 +68,7 @@ pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<AzureMessageKi
     Some(AzureMessageKind::Telemetry { properties: properties.trim_start_matches(['/', '?']) })
 }
 
-/// The topic for the answer to a request.
+/// The topic for the response to a request.
 pub(crate) fn answer_topic(status: u16, request: &str) -> String {
     format!("$iothub/twin/res/{status}/?$rid={request}")
 }
@@ -85,19 +85,21 @@ pub(crate) fn twin(view: &TwinView) -> Result<Vec<u8>, ViewError> {
     Ok(out)
 }
 
-/// Adds a member to the object that the text ends with.
+/// Adds `$version` to the JSON object at the end of `out`.
 fn add_version(out: &mut Vec<u8>, version: Version) {
     out.pop();
     let comma = if out.last() == Some(&b'{') { "" } else { "," };
     out.extend(format!("{comma}\"$version\":{}}}", short_version(version.get())).bytes());
 }
 
-/// A change of `desired` as a merge patch. Where an object took the place of another while the device heard nothing, a patch before it
-/// removes the old one, whose members would stay otherwise. A hub would have sent both as well, each when it happened.
+/// Converts a change of `desired` into a merge patch, preceded by a patch of removals if one is needed.
+///
+/// If an object has replaced another since the device's version, the first patch removes the old object, whose members
+/// would otherwise remain. IoT Hub would also have sent two patches, each at the time of its write.
 pub(crate) fn desired_patches(delta: DesiredDelta) -> (Option<Vec<u8>>, Vec<u8>) {
     let DesiredDelta { to, ops, renewed, .. } = delta;
     let removals: Vec<Op> = renewed.into_iter().map(|path| Op::Remove { path }).collect();
-    // Made anew after it was removed, so that there is a version between what the device has and this one.
+    // The object was removed and then recreated, so there is a version between the device's and `to`.
     let before = Version::new(to.get() - 1);
     ((!removals.is_empty()).then(|| desired_patch(removals, before)), desired_patch(ops, to))
 }
@@ -108,7 +110,7 @@ fn desired_patch(ops: Vec<Op>, to: Version) -> Vec<u8> {
         match op {
             Op::Remove { path } => *place(&mut patch, path.keys()) = Value::Null,
             Op::Set { path, value } => *place(&mut patch, path.keys()) = value,
-            // What is gone from there was removed before, and stays `null`.
+            // Merge, so that the `null`s of earlier removals below this path stay in the patch.
             Op::Replace { path, value } => merge_patch(place(&mut patch, path.keys()), value),
         }
     }
@@ -127,7 +129,7 @@ fn place<'a>(mut at: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
     at
 }
 
-/// The status of a refused request, and a body that SDKs look for the error in.
+/// Returns the status for a refused request, and an error body in the form that the SDKs expect.
 pub(crate) fn refused(refusal: &Refusal, request: &str, now: WallTime) -> (u16, Vec<u8>) {
     let (status, code) = match refusal {
         Refusal::NotFound { .. } => (404, 404_001),
@@ -147,7 +149,7 @@ pub(crate) fn refused(refusal: &Refusal, request: &str, now: WallTime) -> (u16, 
     (status, to_compact(&Value::Object(members)).into_bytes())
 }
 
-/// Reads a device's answer to a call: nothing, JSON, or any text.
+/// Parses a device's response to a method call, which may be empty, JSON or any text.
 pub(crate) fn call_answer(body: &[u8]) -> Result<Payload, Refusal> {
     let text = |_| Payload::Value(String::from_utf8_lossy(body).as_ref().into());
     let payload = match body {
@@ -157,15 +159,19 @@ pub(crate) fn call_answer(body: &[u8]) -> Result<Payload, Refusal> {
     payload.check_within("answer", CALL_BYTES_MAX).map(|()| payload)
 }
 
-/// A message as the payload of an event: its body as it is if it is JSON, else as text, else in base64; its properties; and those that the SDK
-/// adds, whose names begin with `$.`, as `system`. To a hub both are any bytes, and a device that gets a PUBACK forgets them: so nothing in them
-/// is refused.
+/// Converts a telemetry message into an event's payload.
+///
+/// The body is stored as JSON if possible, else as text, else in base64. The message's properties go into `properties`,
+/// except those that the SDK adds, whose names begin with `$.` and which go into `system`.
+///
+/// Nothing is refused: IoT Hub accepts any bytes in both body and properties, and a device discards a message once it
+/// has the PUBACK.
 pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
     let mut own = Members::new();
     let mut system = Members::new();
     for pair in properties.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        // Some SDKs encode them only if asked to.
+        // Some SDKs URL-encode properties only if configured to.
         let [name, value] = [name, value].map(|text| url_decoded(text).unwrap_or_else(|| text.to_owned()));
         let value = Value::String(value.into());
         match name.strip_prefix("$.") {
@@ -181,7 +187,8 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
 /// An event's payload with any bytes as `body` or `bodyBase64`, followed by `members`.
 pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -> Payload {
     let with = |name: &'static str, body| JsonText::object([(name, body)].into_iter().chain(members.iter().cloned()));
-    // Observers read it with the event around it. Earlier releases keep some of them as strings, in which each character may have an escape.
+    // Leave one nesting level for the event that wraps the payload for observers. Allow only half the size, because
+    // earlier releases store some payloads as strings, in which every character may need an escape.
     let is_fit = |whole: &JsonText| whole.levels() < NESTING_MAX && whole.as_str().len() <= EVENT_BYTES_MAX / 2;
     let json = JsonText::parse(body, "message").ok().map(|body| with("body", body)).filter(is_fit);
     Payload::Text(json.unwrap_or_else(|| match std::str::from_utf8(body) {
@@ -190,8 +197,10 @@ pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -
     }))
 }
 
-/// Converts a will for the telemetry topic to the event that it becomes, marked as a hub marks it; `None` for any other topic. In this form
-/// a binary body can be stored, and earlier releases can publish the will.
+/// Converts a will for the telemetry topic into a will for the plain `telemetry` event, marked as IoT Hub marks it.
+/// Returns `None` for any other topic.
+///
+/// In this form a binary body can be stored, and earlier releases can publish the will.
 pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
     let AzureMessageKind::Telemetry { properties } = said(&will.topic, device)? else { return None };
     let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));
@@ -221,7 +230,7 @@ mod tests {
         );
         let answer = AzureMessageKind::Answer { status: 200, call: CallNo::new(5) };
         assert_eq!(said("$iothub/methods/res/200/?$rid=5"), Some(answer));
-        // As the SDK for C answers for a method that the device does not have.
+        // The C SDK responds with -1 to a method that the device does not have.
         let unknown = AzureMessageKind::Answer { status: -1, call: CallNo::new(5) };
         assert_eq!(said("$iothub/methods/res/-1/?$rid=5"), Some(unknown));
         assert_eq!(said("devices/lamp-7/messages/events/a=1"), Some(AzureMessageKind::Telemetry { properties: "a=1" }));

@@ -1,4 +1,4 @@
-//! Commands to one device's twin, and their answers.
+//! Submits commands to one device's twin, and waits for the responses.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::ended::DisconnectReason;
 use crate::limits::RETRY_FOR;
 use crate::link::DeviceMailbox;
 
-/// Gives commands to one device's twin.
+/// Submits commands to one device's twin.
 pub(crate) struct TwinCommandSender<B> {
     pub(crate) backend: Arc<B>,
     pub(crate) device: TwinId,
@@ -25,7 +25,8 @@ pub(crate) struct TwinCommandSender<B> {
 }
 
 impl<B: SessionBackend> TwinCommandSender<B> {
-    /// The twin's answer. While the node is busy the command is given again, which is safe: it is a read, or numbered.
+    /// Submits a command and returns the twin's response. Retries while the refusal is temporary, which is safe because
+    /// the command is a read, idempotent, or has a sequence number.
     pub(crate) async fn ask(
         &self,
         command: TwinCommand,
@@ -34,7 +35,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         self.ask_while(command, bytes, |refusal| refusal.retry_after().is_some()).await
     }
 
-    /// Sends a command like [`Self::ask`], where only the caller can tell after which refusals it may be given again.
+    /// Submits a command like [`Self::ask`], but retries only after the refusals for which `again` returns true.
     pub(crate) async fn ask_while(
         &self,
         command: TwinCommand,
@@ -58,7 +59,8 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         }
     }
 
-    /// Makes this connection the way to the device. It has shown the device's key, so whatever served the device before does so no longer.
+    /// Attaches the device through this connection. The client has authenticated as the device, so it takes over from
+    /// any earlier attachment.
     pub(crate) async fn attach(&self) -> Result<(), DisconnectReason> {
         let mut saw = AttachmentNo::default();
         loop {
@@ -82,7 +84,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         }
     }
 
-    /// The whole twin.
+    /// Reads the whole twin.
     pub(crate) async fn view(&self) -> Result<TwinView, DisconnectReason> {
         match self.ask(TwinCommand::View { audience: ViewAudience::BackOffice }, 0).await? {
             Ok(CommandAnswer::View { view, .. }) => Ok(view),
@@ -97,7 +99,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
     }
 }
 
-/// Submits a command and waits for its answer. The command goes on even if the connection must close meanwhile.
+/// Submits a command and waits for its response. The command still runs if the connection is closed meanwhile.
 async fn answer(
     backend: &impl SessionBackend,
     device: &TwinId,
@@ -106,7 +108,7 @@ async fn answer(
     link: &DeviceMailbox,
 ) -> Result<Result<CommandAnswer, Refusal>, DisconnectReason> {
     let (reply, answered) = oneshot::channel();
-    // The session may have gone.
+    // The send fails if the session has ended.
     backend.submit(device, command, bytes, ReplyHandle::once(move |answer| drop(reply.send(answer))));
     tokio::select! {
         biased;

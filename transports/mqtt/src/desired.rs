@@ -1,7 +1,8 @@
-//! How a device hears desired changes: in their order, and from where it left off.
+//! Delivers desired changes to a device in order, starting after the last version that it has.
 //!
-//! A change counts as delivered when the device has confirmed it. With QoS 0 nothing confirms it: there it counts when the device says something
-//! a while after it was sent, which it could not on a connection that had died before. What does not count is sent again.
+//! A change counts as delivered once the device has acknowledged it. QoS 0 has no acknowledgement, so there a change
+//! counts once the device sends any packet at least `HEARD_AFTER` later, which a dead connection could not carry. A
+//! change that does not count as delivered is resent on the next connection.
 
 use mqtt_proto::{Pid, QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,14 +31,14 @@ pub(crate) struct UnackedDesiredChange {
 /// A desired change to be sent to a device.
 struct DesiredNotification {
     topic: String,
-    /// Sent before, where a merge patch alone would not lead there.
+    /// A patch of removals to send first, if one merge patch cannot express the change.
     removals: Option<Vec<u8>>,
     payload: Vec<u8>,
     version: Version,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
-    /// Sends what the device lacks, if it lacks something.
+    /// Sends the next desired change, if the device is behind.
     pub(crate) async fn send_desired(&mut self, qos: QoS) -> Result<(), DisconnectReason> {
         let is_first = self.known == Version::default();
         let news = match self.login.dialect {
@@ -46,7 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         };
         let Some(DesiredNotification { topic, removals, payload, version }) = news else { return Ok(()) };
         if let Some(removals) = removals {
-            // With QoS 0: who confirms what comes behind it on the same connection has it.
+            // QoS 0 suffices: a device that acknowledges the next message on this connection has also received this
+            // one.
             self.wire.publish(QosPid::Level0, false, &topic, removals).await?;
         }
         let qos_pid = if qos == QoS::Level0 { QosPid::Level0 } else { QosPid::Level1(self.unconfirmed.add(version)) };
@@ -54,7 +56,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let retain = is_first && self.login.dialect == TopicDialect::Plain;
         let bytes = payload.len();
         if !self.wire.publish(qos_pid, retain, &topic, payload).await? {
-            // The twin goes on saying that the device lacks it.
+            // The twin continues to show this version as undelivered.
             if qos != QoS::Level0 {
                 self.unconfirmed.take_back();
             }
@@ -105,7 +107,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         Ok(Some(DesiredNotification { topic, removals: None, payload, version }))
     }
 
-    /// The device has said something.
+    /// Handles any packet from the device as proof that the last QoS 0 change arrived, if that was sent long enough
+    /// ago.
     pub(crate) async fn is_there(&mut self) -> Result<(), DisconnectReason> {
         match self.unheard.take_if(|unheard| unheard.sent_at.elapsed() >= HEARD_AFTER) {
             Some(UnackedDesiredChange { version, .. }) => self.delivered(version).await,
@@ -113,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// The device has confirmed a packet.
+    /// Handles a PUBACK.
     pub(crate) async fn confirmed(&mut self, packet: Pid) -> Result<(), DisconnectReason> {
         match self.unconfirmed.confirmed(packet, self.login.dialect) {
             Some(version) => self.delivered(version).await,
@@ -121,12 +124,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// The device has `desired` up to a version. Nobody waits for the commit: what is lost here is sent once more.
+    /// Records that the device has `desired` up to `version`. Does not wait for the commit: if the record is lost, the
+    /// change is only sent again.
     async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
         let heard = self.kept.heard(self.login.dialect, self.delivered, version);
         let is_behind = heard != self.kept;
         if is_behind && self.login.dialect == TopicDialect::Plain {
-            // First: the twin never says that a device has over Azure's topics what it has not.
+            // Store the lag first, so that the twin never shows a version as delivered over Azure's topics that was
+            // not.
             self.keep(heard).await?;
         }
         let command = TwinCommand::DesiredDelivered { gateway: self.asking.sender.gateway.clone(), version };
@@ -174,7 +179,7 @@ mod tests {
         step(twin, TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }).unwrap();
     }
 
-    /// The number of the next message, which has this payload.
+    /// Reads the next PUBLISH, asserts that it has this payload, and returns its packet id.
     async fn hears(device: &mut DuplexStream, payload: &[u8]) -> [u8; 2] {
         let mut head = [0; 2];
         device.read_exact(&mut head).await.unwrap();

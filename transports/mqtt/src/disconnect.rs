@@ -1,4 +1,4 @@
-//! How a twin learns that its device is gone.
+//! Updates a twin when its device disconnects.
 
 use std::sync::Arc;
 
@@ -17,16 +17,17 @@ use crate::ended::{DISABLED, DisconnectReason};
 use crate::limits::RETRY_FOR;
 use crate::site::SiteGateway;
 
-/// A device's place in its site, until this is dropped.
+/// A device's registration in its site's gateway. Dropping it unregisters and detaches the device.
 pub(crate) struct SiteDeviceGuard<B: SessionBackend> {
     pub(crate) site: Arc<SiteGateway>,
     pub(crate) asking: TwinCommandSender<B>,
 }
 
 impl<B: SessionBackend> SiteDeviceGuard<B> {
-    /// Declares the device offline, or withdraws its state if it has left on purpose.
+    /// Declares the device offline, or withdraws its availability state if it disconnected on purpose or was disabled.
     ///
-    /// Nothing is declared if the node has closed the connection: the device gets time to return, and the health feature then finds it.
+    /// Nothing is declared if the node closed the connection while the login was still valid. The device gets time to
+    /// reconnect, and the health feature notices if it does not.
     pub(crate) fn declare_end(&self, ended: &DisconnectReason) {
         let TwinCommandSender { backend, device, link, sender } = &self.asking;
         let availability = match ended {
@@ -46,7 +47,7 @@ impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
     fn drop(&mut self) {
         let TwinCommandSender { backend, device, link, sender } = &self.asking;
         self.site.leave(device, link);
-        // Nothing waits here from now on, and what does was never sent.
+        // Close the mailbox to new calls. The queued calls were never sent, so they can be answered with `NotHere`.
         link.end("the connection was closed");
         while let Some(call) = link.next_call() {
             let result = CallResult { twin: device.clone(), call: call.call, outcome: CallOutcome::NotHere };
@@ -56,18 +57,18 @@ impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
     }
 }
 
-/// Ends a stay, without waiting.
+/// Ends a stay, without waiting for the commit.
 fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender) {
     submit_until(backend, device, TwinCommand::Detach { sender }, Instant::now() + RETRY_FOR);
 }
 
 /// Submits a command without waiting, and retries it while the cell is busy.
 fn submit_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, command: TwinCommand, until: Instant) {
-    // Of the connection's task. There is none where the node has stopped.
+    // The runtime of the connection's task. There is none if the node has stopped.
     let runtime = Handle::try_current();
     let retry = (backend.clone(), device.clone(), command.clone());
     let answered = ReplyHandle::once(move |answer| {
-        // A node that lost the lead is not asked again: the next one knows which connections it has.
+        // Do not retry after a loss of leadership: the next leader knows which connections it has.
         let busy = answer.err().filter(|refusal| matches!(refusal, Refusal::Busy { .. }));
         let next = busy.and_then(|refusal| refusal.retry_after()).map(|after| Instant::now() + after);
         let (Some(next), Ok(runtime)) = (next.filter(|next| *next <= until), runtime) else { return };

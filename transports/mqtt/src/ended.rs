@@ -1,4 +1,4 @@
-//! Why sessions end.
+//! The reasons why a session ends.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use twin_core::refusal::Refusal;
 
 use crate::frame::FrameError;
 
-/// Said of a connection when a newer one of the device takes its place.
+/// Reason for closing a connection that a newer connection of the same device has replaced.
 pub(crate) const REPLACED: &str = "the device opened a newer connection";
-/// Said of all connections then.
+/// Reason for closing all connections when the node stops.
 pub(crate) const STOPPING: &str = "the node is shutting down";
 
-/// Why the connection of a device ends whose twin is gone.
+/// Reason for closing a connection whose twin was deleted.
 pub(crate) const DELETED: &str = "the device was deleted";
 
 /// Reason for closing a connection whose SAS token has expired.
 pub(crate) const TOKEN_ENDED: &str = "the device's token has expired";
-/// Reason for closing a connection whose key was derived from a master key that works no longer.
+/// Reason for closing a connection whose key is no longer accepted, as after a rotation of the master key.
 pub(crate) const KEY_REPLACED: &str = "the device's key was replaced";
-/// Reason for closing a connection whose device was locked out.
+/// Reason for closing a connection whose device was disabled.
 pub(crate) const DISABLED: &str = "the device is disabled";
 /// Reason for closing a connection whose device was registered with other credentials.
 pub(crate) const OTHER_CREDENTIALS: &str = "the device's credentials have changed";
@@ -26,7 +26,7 @@ pub(crate) const OTHER_CREDENTIALS: &str = "the device's credentials have change
 /// Reason for closing a connection whose group credential was deleted, or edited to exclude the device.
 pub(crate) const GROUP_ENDED: &str = "the device's group credential no longer admits it";
 
-/// Why a session is over.
+/// Why a session has ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DisconnectReason {
     #[error("the connection was lost")]
@@ -50,7 +50,7 @@ pub(crate) enum DisconnectReason {
 }
 
 impl DisconnectReason {
-    /// Whether the node closed the connection because it would not let the device in any more.
+    /// Whether the node closed the connection because the device's login is no longer valid.
     pub(crate) fn is_login_ended(&self) -> bool {
         matches!(self, Self::Closed(why) if [TOKEN_ENDED, KEY_REPLACED, DISABLED, OTHER_CREDENTIALS, GROUP_ENDED].contains(&why.as_str()))
     }

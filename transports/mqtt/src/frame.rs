@@ -1,4 +1,4 @@
-//! Packets of a byte stream.
+//! Splits a byte stream into MQTT packets.
 
 use std::io;
 use std::sync::Arc;
@@ -39,9 +39,9 @@ pub(crate) enum FrameError {
     Forbidden(&'static str),
 }
 
-/// Takes packets out of what was read.
+/// Buffers received bytes and decodes packets from them.
 ///
-/// **Invariant:** its memory grows with what came, never with what a header says will come.
+/// **Invariant:** its memory grows with the bytes received, never with the length that a header declares.
 #[derive(Debug)]
 pub(crate) struct PacketDecoder {
     buffer: BytesMut,
@@ -50,13 +50,13 @@ pub(crate) struct PacketDecoder {
     terms: ConnectionParameters,
     /// Memory budget for packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
     room: Option<Arc<Semaphore>>,
-    /// This connection's share of `room` for the packet being read.
+    /// This connection's share of the budget for the packet that is being read.
     reserved: Option<OwnedSemaphorePermit>,
-    /// The share of `room` for the packet that was taken last, which is worked on.
+    /// The share of the budget for the last decoded packet, held while the caller processes it.
     in_hand: Option<OwnedSemaphorePermit>,
 }
 
-/// A message that is too large, of which the beginning was kept.
+/// An oversized message whose payload is being discarded. Only its header is kept.
 #[derive(Debug)]
 struct OversizedMessage {
     left: usize,
@@ -76,12 +76,12 @@ impl PacketDecoder {
         }
     }
 
-    /// The terms of the CONNECT packet, once it has been taken.
+    /// The parameters of the CONNECT packet, once that has been decoded.
     pub(crate) fn terms(&self) -> &ConnectionParameters {
         &self.terms
     }
 
-    /// Largest packet that is taken.
+    /// The size of the largest packet that is accepted.
     pub(crate) fn max(&self) -> usize {
         self.bytes_max
     }
@@ -90,12 +90,12 @@ impl PacketDecoder {
         self.bytes_max = bytes_max;
     }
 
-    /// Allows packets above [`PACKET_BYTES_MAX`] from now on, where there is room.
+    /// Sets the shared memory budget for packets above [`PACKET_BYTES_MAX`].
     pub(crate) fn set_room(&mut self, room: Arc<Semaphore>) {
         self.room = Some(room);
     }
 
-    /// Is the next packet here, as a whole?
+    /// Whether the next packet has arrived completely.
     pub(crate) fn is_whole(&self) -> Result<bool, FrameError> {
         match lengths(&self.buffer)? {
             Some((head_len, body_len)) if head_len + body_len > self.bytes_max => {
@@ -110,14 +110,14 @@ impl PacketDecoder {
         &self.buffer
     }
 
-    /// The next whole packet, which stays.
+    /// Decodes the next packet without consuming it, if it is complete.
     pub(crate) fn peek(&self) -> Option<ClientPacket> {
         let mut copy = Self::new(self.bytes_max);
         copy.buffer.extend_from_slice(&self.buffer);
         copy.take().ok().flatten()
     }
 
-    /// The next whole packet, if it is here.
+    /// Consumes and returns the next packet, if it is complete.
     pub(crate) fn take(&mut self) -> Result<Option<ClientPacket>, FrameError> {
         self.in_hand = None;
         if let Some(mut skipping) = self.skipping.take() {
@@ -144,7 +144,7 @@ impl PacketDecoder {
         packet.map(Some)
     }
 
-    /// The packet at the beginning of the buffer. A CONNECT says which version all others have.
+    /// Decodes the packet at the start of the buffer. A CONNECT sets the protocol version for all later packets.
     fn decode(&mut self, head_len: usize, bytes: usize) -> Result<ClientPacket, FrameError> {
         let first = self.buffer[0];
         let body = &self.buffer[head_len..bytes];
@@ -162,11 +162,12 @@ impl PacketDecoder {
         Ok(ClientPacket::Connect(connect))
     }
 
-    /// Keeps the topic of a message that is too large.
+    /// Starts to discard an oversized PUBLISH, keeping its topic and packet id. Fails if the packet must close the
+    /// connection instead.
     fn skip(&mut self, head_len: usize, bytes: usize) -> Result<Option<ClientPacket>, FrameError> {
         let first = self.buffer[0];
         let topic_end = head_len + SKIPPED_TOPIC_BYTES_MAX;
-        // The CONNACK of MQTT 5 names the limit.
+        // An MQTT 5 client knows the limit from the CONNACK.
         let is_told = self.terms.version == MqttVersion::Five;
         if first >> 4 != 3 || is_told || self.bytes_max < PACKET_BYTES_MAX || bytes > SKIPPED_BYTES_MAX {
             return Err(FrameError::TooLarge { bytes, max: self.bytes_max });
@@ -183,21 +184,21 @@ impl PacketDecoder {
     fn advance(&mut self, bytes: usize) {
         self.buffer.advance(bytes);
         if self.buffer.is_empty() {
-            // A large packet leaves nothing behind.
+            // Free the buffer, so that a large packet does not leave a large allocation behind.
             self.buffer = BytesMut::new();
         }
     }
 
-    /// Reads on; `false`: the stream has ended. Loses nothing if it is dropped.
+    /// Reads more bytes, and returns `false` at the end of the stream. Cancel-safe.
     pub(crate) async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
-        // Of a packet that is not whole so much is here already.
+        // An incomplete packet has reached this size, so it needs a share of the budget before more is read.
         if self.buffer.len() >= PACKET_BYTES_MAX && self.reserved.is_none() {
             self.reserve().await;
         }
         let mut buffer = (&mut self.buffer).limit(READ_BYTES);
         let read = stream.read_buf(&mut buffer);
         let read = if self.reserved.is_some() {
-            // Others wait for the room that it has.
+            // Time out, because other connections may be waiting for this share of the budget.
             timeout(ANSWER_TIMEOUT, read).await.map_err(io::Error::from).flatten()
         } else {
             read.await
@@ -205,16 +206,16 @@ impl PacketDecoder {
         Ok(read? > 0)
     }
 
-    /// Waits for room for the packet at the beginning of the buffer.
+    /// Waits for a share of the memory budget for the packet at the start of the buffer.
     async fn reserve(&mut self) {
         if let (Some(room), Ok(Some((head_len, body_len)))) = (&self.room, lengths(&self.buffer)) {
-            // Never closed.
+            // The semaphore is never closed.
             self.reserved = room.clone().acquire_many_owned((head_len + body_len) as u32).await.ok();
         }
     }
 }
 
-/// Reads the lengths of the fixed header and of what follows it; `None`: more must come to tell.
+/// Returns the lengths of the fixed header and of the rest of the packet; `None` if the header is incomplete.
 fn lengths(bytes: &[u8]) -> Result<Option<(usize, usize)>, FrameError> {
     let mut body_len = 0;
     for (at, byte) in bytes.iter().skip(1).take(4).enumerate() {
@@ -253,7 +254,7 @@ mod tests {
         let (packets, taken) = read(&[0x10, 0xFF, 0xFF, 0xFF, 0x7F], 4096).await;
         assert_eq!(taken, Err(FrameError::TooLarge { bytes: 268_435_460, max: 4096 }));
         assert!(packets.buffer.capacity() <= 2 * READ_BYTES, "{}", packets.buffer.capacity());
-        // Within the limit nothing is reserved either, before it comes.
+        // A declared length within the limit reserves no memory either.
         let (packets, taken) = read(&[0x30, 0xF0, 0x1F], 4096).await;
         assert!(taken == Ok(None) && packets.buffer.capacity() <= 2 * READ_BYTES);
     }
@@ -315,7 +316,7 @@ mod tests {
         };
         let (mut first, mut second, mut bytes) = (connection(), connection(), &sent[..]);
         read_on(&mut first, &mut &sent[..]).await;
-        // What was taken is still worked on.
+        // The first connection holds its share while its packet is processed.
         assert!(timeout(ANSWER_TIMEOUT, read_on(&mut second, &mut bytes)).await.is_err());
         assert!(second.buffer.len() < PACKET_BYTES_MAX + READ_BYTES && second.reserved.is_none());
         assert_eq!(first.take(), Ok(None));
@@ -326,7 +327,7 @@ mod tests {
 
     /// Encodes one packet of each kind that clients of this protocol level send.
     fn spoken(level: u8) -> Vec<Vec<u8>> {
-        // Properties: none, where the version has them.
+        // An empty property list in MQTT 5; MQTT 3 has no such field.
         let none: &[u8] = if level == 5 { &[0] } else { &[] };
         let connect = [&b"\0\x04MQTT"[..], &[level, 0xC2, 0, 60], none, b"\0\x01i\0\x01u\0\x01p"].concat();
         let packets = [
@@ -360,7 +361,8 @@ mod tests {
             more in prop::collection::vec(any::<u8>(), 0..64),
         ) {
             let [connect, packets @ ..] = &spoken(level)[..] else { unreachable!("a CONNECT is the first") };
-            // Each kind by itself, after a CONNECT, with bytes changed and added; and the CONNECT itself.
+            // Decode a valid CONNECT, followed by one mutated packet of each kind (including a CONNECT) and random
+            // bytes.
             for packet in packets.iter().chain([connect]) {
                 let mut bytes = packet.clone();
                 for (at, byte) in &changes {

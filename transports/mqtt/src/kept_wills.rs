@@ -1,8 +1,10 @@
-//! Wills of devices whose node is gone: after a power cut, or when another node has become the active one. And wills that the cluster
-//! refused when their connections ended, which are tried again.
+//! Publishes the stored wills of devices whose node has failed or lost its leadership, as in a power cut or a failover.
+//! Also retries wills that the cluster refused when their connections ended.
 //!
-//! Devices come back after that, each in its time. The will of one that does not is published once it has been silent for as long as it may be, and not
-//! before [`WILLS_AFTER`]. **Invariant:** a device that has come back has another attachment, for which its twin refuses the old will.
+//! After a failover, devices reconnect at their own pace. The will of a device that does not is published after its
+//! keep-alive timeout, but not before [`WILLS_AFTER`].
+//!
+//! **Invariant:** a device that has reconnected has a new attachment, so its twin refuses the old will.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,27 +32,28 @@ use crate::will::last_message;
 struct PendingWill {
     device: TwinId,
     attachment: AttachmentNo,
-    /// The lead of the device's cell under which the wait began.
+    /// The leadership of the device's cell under which the wait began.
     owner: OwnerClock,
     /// The time at which the will is due, by the monotonic clock.
     due_at: Duration,
 }
 
-/// The change that a kept will is due for.
+/// The action to take on a stored will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WillOutcome {
-    /// The device is gone.
+    /// Publish the will: the connection was lost.
     Publish,
-    /// The device left in good order.
+    /// Discard the will: the device disconnected cleanly.
     Forget,
 }
 
-/// Wills that the cluster refused for the moment when their connections ended; a device has one at most.
+/// Wills that the cluster temporarily refused to publish or discard when their connections ended. At most one per
+/// device.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedWills(Mutex<BTreeMap<TwinId, (AttachmentNo, WillOutcome)>>);
 
 impl RefusedWills {
-    /// Adds a will, unless the device has one of a later connection here.
+    /// Adds a will, unless the device already has one here from a later connection.
     pub(crate) fn add(&self, device: TwinId, attachment: AttachmentNo, outcome: WillOutcome) {
         let mut wills = self.0.lock();
         let will = wills.entry(device).or_insert((attachment, outcome));
@@ -59,7 +62,7 @@ impl RefusedWills {
         }
     }
 
-    /// Tries each once more, and keeps those that are refused again.
+    /// Retries each will once, and keeps those that are refused again.
     async fn retry<B: SessionBackend>(&self, door: &MqttServerState<B>) {
         let wills = std::mem::take(&mut *self.0.lock());
         for (device, (attachment, outcome)) in wills {
@@ -70,7 +73,7 @@ impl RefusedWills {
     }
 }
 
-/// Wills that were left before the node had this lead.
+/// The wills that were stored before this node's current leadership, which `lead` identifies.
 #[derive(Debug)]
 struct InheritedWills {
     lead: u64,
@@ -79,7 +82,7 @@ struct InheritedWills {
 
 /// Publishes wills that are due, while this node serves devices and until the server stops.
 pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
-    // Also in the midst of thousands: those that are left stay kept.
+    // Stop even in the middle of thousands of wills. The remaining ones stay stored.
     stop.run_until_cancelled(publish_when_due(&door)).await;
 }
 
@@ -110,8 +113,10 @@ async fn publish_when_due<B: SessionBackend>(door: &MqttServerState<B>) {
     }
 }
 
-/// Sets the time of each will that is `left`. One that waited `before` keeps its time if this node has led its cell ever since: the device could have
-/// come back all along, whatever happened to other cells.
+/// Computes when each will in `left` is due.
+///
+/// A will that was already waiting (`before`) keeps its deadline if this node has led its cell ever since: the device
+/// could have reconnected all along, whatever happened to other cells.
 fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<PendingWill> {
     let before: BTreeMap<&TwinId, &PendingWill> = before.iter().map(|will| (&will.device, will)).collect();
     let pending = |(device, Will { attachment, silence_ms, .. }, owner): (TwinId, Will, OwnerClock)| {
@@ -124,7 +129,8 @@ fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<Pen
     left.into_iter().map(pending).collect()
 }
 
-/// Publishes or forgets a will that is still kept; refused: after this time it should be tried again.
+/// Publishes or discards a will, if it is still stored. After a temporary refusal, the error is the pause before the
+/// retry.
 async fn settle<B: SessionBackend>(
     door: &MqttServerState<B>,
     device: &TwinId,
@@ -149,7 +155,7 @@ async fn settle<B: SessionBackend>(
         Ok(_) if publishes => {
             tracing::info!(%device, topic, "published the will message of an MQTT device that did not reconnect");
         }
-        // It is forgotten; or the device has come back, or is gone for good.
+        // The will was discarded, or the device has reconnected or was deleted.
         Ok(_) | Err(Refusal::Superseded | Refusal::NotFound { .. }) => {}
         Err(refusal) => {
             if let Some(later) = retry_after(&refusal) {
@@ -161,8 +167,9 @@ async fn settle<B: SessionBackend>(
     Ok(())
 }
 
-/// The pause before a refused change of a will is tried again; `None`: it never is. Where the outcome is unknown the next look finds it, as a
-/// will is gone with its publication.
+/// The pause before a refused change of a will is retried; `None` if the refusal is permanent.
+///
+/// An unknown outcome is safe to retry: publishing a will also deletes it, which the retry sees.
 pub(crate) fn retry_after(refusal: &Refusal) -> Option<Duration> {
     refusal.retry_after().or((*refusal == Refusal::OutcomeUnknown).then_some(WILLS_LOOK_INTERVAL))
 }

@@ -1,7 +1,7 @@
-//! Keys of devices, and the tokens that are signed with them.
+//! Device keys, and the verification of tokens that are signed with them.
 //!
-//! A token is an HMAC, so the node needs the secret itself. It keeps one for all devices and derives theirs, as Azure's enrolment groups
-//! do.
+//! A token is an HMAC, so the node needs the secret itself. It stores one master key and derives each device's key from
+//! it, as Azure's enrolment groups do.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ impl MasterKey {
         Self { present: hmac::Key::new(hmac::HMAC_SHA256, bytes), former: None }
     }
 
-    /// Beside the one that it replaced, whose devices' keys still let them in.
+    /// Adds the previous master key, so that the device keys derived from it are still accepted.
     pub fn beside(self, former: Option<&[u8; 32]>) -> Self {
         Self { former: former.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, bytes)), ..self }
     }
@@ -46,14 +46,14 @@ impl MasterKey {
         derived(&self.present, device)
     }
 
-    /// All keys that let a device in: [`Self::keys_of`], and the one that a rotation replaced.
+    /// All keys that are accepted for a device: [`Self::keys_of`], and the key derived from the previous master key.
     pub(crate) fn accepted_keys_of(&self, device: &TwinId, proof: &AuthenticationMethod) -> Vec<DeviceKey> {
         let former =
             self.former.as_ref().filter(|_| *proof == AuthenticationMethod::DerivedKey).map(|key| derived(key, device));
         self.keys_of(device, proof).into_iter().chain(former).collect()
     }
 
-    /// The keys of a device; none: it signs in with a certificate.
+    /// A device's keys; empty if it authenticates with a certificate.
     pub fn keys_of(&self, device: &TwinId, proof: &AuthenticationMethod) -> Vec<DeviceKey> {
         match proof {
             AuthenticationMethod::DerivedKey => vec![self.device(device)],
@@ -67,7 +67,7 @@ fn derived(master: &hmac::Key, device: &TwinId) -> DeviceKey {
     DeviceKey(hmac::sign(master, device.as_str().as_bytes()).as_ref().to_vec())
 }
 
-/// The symmetric key that a device signs in with.
+/// The symmetric key that a device authenticates with.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DeviceKey(Vec<u8>);
 
@@ -77,7 +77,7 @@ impl fmt::Debug for DeviceKey {
     }
 }
 
-/// Why a token does not hold.
+/// Why a token or password is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error("the password is not a SAS token: expected SharedAccessSignature sr=...&sig=...&se=...")]
@@ -93,7 +93,8 @@ pub(crate) enum TokenError {
 }
 
 impl DeviceKey {
-    /// Decodes a key made elsewhere, in the Base64 of connection strings. `None` if it is not Base64, or is shorter or longer than Azure's keys.
+    /// Decodes an imported key from the Base64 of a connection string. Returns `None` if it is not Base64, or has a
+    /// length that Azure does not allow.
     pub fn from_base64(text: &str) -> Option<Self> {
         STANDARD.decode(text).ok().filter(|key| KEY_BYTES.contains(&key.len())).map(Self)
     }
@@ -108,21 +109,21 @@ impl DeviceKey {
         self.0
     }
 
-    /// Encodes the key in base64, as connection strings have it.
+    /// Encodes the key in base64, as in a connection string.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.0)
     }
 
-    /// Is the password this key in base64? Takes the same time for all that are not.
+    /// Whether the password is this key in base64. Compares in constant time.
     pub(crate) fn is(&self, password: &[u8]) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         hmac::verify(&key, password, hmac::sign(&key, self.to_base64().as_bytes()).as_ref()).is_ok()
     }
 
-    /// Checks that the token is this device's, was signed by this key, and has not ended.
+    /// Checks that the token is for this device, was signed with this key, and has not expired.
     ///
-    /// The host of its resource may be any. A device that had its key elsewhere may go on signing for that service, and which names a node has
-    /// is not known to the one that looks at the token.
+    /// The host in the token's resource is not checked. A device with an imported key may still sign for its former
+    /// service, and the node that checks the token does not know the host names of the node that the device reached.
     pub(crate) fn check_token(&self, token: &str, device: &TwinId, now: WallTime) -> Result<(), TokenError> {
         self.check_token_of("/devices/", token, device, now)
     }
@@ -142,7 +143,7 @@ impl DeviceKey {
         if !token.is_signed_by(&self.0) {
             return Err(TokenError::Signature);
         }
-        // Some SDKs encode the id by itself, and then the whole resource with it.
+        // Some SDKs URL-encode the id, and then encode the whole resource again.
         let is_named = |named: &str| named == device.as_str() || url_decoded(named).as_deref() == Some(device.as_str());
         let is_of_device = token.resource().split_once(collection).is_some_and(|(_, named)| is_named(named));
         match (is_of_device, token.has_ended(now)) {
@@ -199,7 +200,7 @@ mod tests {
         assert_eq!(check("hub%2Fdevices%2Ffloor%253A2%253Dlamp%25408"), Err(TokenError::Device));
     }
 
-    /// With the value that `openssl dgst -sha256 -mac HMAC` gives: devices in the field have keys that must not change.
+    /// Keys of deployed devices must not change. The expected value is from `openssl dgst -sha256 -mac HMAC`.
     #[test]
     fn a_devices_key_stays_what_it_is() {
         assert_eq!(device("lamp-7").1.to_base64(), "0i+6XyvJHiYSO1a863Qvpp93Kbp7wGASC8fmMNPGHYQ=");

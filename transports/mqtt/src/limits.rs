@@ -1,85 +1,103 @@
-//! Every bound of MQTT devices, with its reason.
+//! The MQTT server's limits, with their reasons.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Largest packet of a device that has not signed in: a CONNECT has a name, a token and a description of its software.
+/// Largest packet before authentication. A CONNECT needs only a name, a token and a description of the client's
+/// software.
 pub const PACKET_BYTES_MAX_UNAUTHENTICATED: usize = 4 * 1024;
-/// Largest packet of a client of AWS's shadows: a section of 32 KiB, written generously.
+/// Largest packet from an AWS client: a section of 32 KiB, with a margin for verbose JSON.
 pub const PACKET_BYTES_MAX: usize = 64 * 1024;
-/// Largest packet of a device: a message of 256 KiB, as Azure's SDKs send, and its topic, in which the message's properties are.
+/// Largest packet from a device: a message of 256 KiB, which Azure's SDKs may send, plus the topic, which holds the
+/// message's properties.
 pub const MESSAGE_PACKET_BYTES_MAX: usize = 272 * 1024;
-/// Room for what is larger than [`PACKET_BYTES_MAX`], of all devices together: some 120 at a time. Others are read on when there is room.
+/// Memory budget that all devices share for packets above [`PACKET_BYTES_MAX`]: about 120 of the largest. Reading
+/// another such packet pauses until the budget has space for it.
 pub const LARGE_PACKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Largest message that is read to its end and refused, which ends it for the device; past it the connection ends.
+/// Largest oversized message that is read, discarded and refused, so that the device does not resend it. A larger one
+/// closes the connection.
 pub const SKIPPED_BYTES_MAX: usize = 1024 * 1024;
-/// Longest topic of such a message.
+/// Longest topic of an oversized message that is discarded.
 pub const SKIPPED_TOPIC_BYTES_MAX: usize = 4 * 1024;
-/// Reserved for what comes next on a connection.
+/// Size of a connection's read buffer, and of a single read.
 pub const READ_BYTES: usize = 2 * 1024;
-/// Head of the request that opens a WebSocket: what servers usually take. AWS's signatures have up to 2 KiB.
+/// Largest head of a WebSocket upgrade request: the usual limit of HTTP servers. AWS's signatures take up to 2 KiB.
 pub const HTTP_HEAD_BYTES_MAX: usize = 8 * 1024;
-/// Most headers in the request that opens a WebSocket: browsers and proxies send some twenty.
+/// Most headers in a WebSocket upgrade request. Browsers and proxies send about twenty.
 pub const HTTP_HEADERS_MAX: usize = 64;
-/// Payload of a ping, pong or close. WebSockets' bound.
+/// Largest payload of a WebSocket ping, pong or close frame, by RFC 6455.
 pub const CONTROL_BYTES_MAX: u64 = 125;
-/// Pings that are answered before the client has taken an answer.
+/// Most pongs that are queued for a WebSocket client. At this limit, reading pauses until they are written.
 pub const PONGS_MAX: usize = 8;
-/// Largest frame that a WebSocket is sent, as each is copied: more of a packet goes in the next one.
+/// Largest payload of an outgoing WebSocket frame, because each frame is copied. A larger packet is split into several
+/// frames.
 pub const WRITTEN_FRAME_BYTES_MAX: usize = 16 * 1024;
-/// Connections that have not signed in; past it the oldest of the source that has most of them goes.
+/// Most unauthenticated connections. Beyond this, the oldest connection of the source with the most connections is
+/// evicted.
 pub const UNAUTHENTICATED_MAX: usize = 512;
-/// Connections that wait for such a place: what is let in within a second. Those behind them the system keeps, or asks to come again.
+/// Most connections that wait for one of those [`UNAUTHENTICATED_MAX`] slots: as many as are admitted in a second.
+/// Further connections stay in the kernel's backlog, or must retry.
 pub const WAITING_MAX: usize = 4 * UNAUTHENTICATED_MAX;
-/// Time that an unauthenticated connection keeps its slot before it may be evicted for a waiting one: two round trips of 100 ms, and TLS.
-/// So a restarted node admits 2,000 devices a second that come at once, and it takes as many silent connections to keep others waiting.
+/// Time for which an unauthenticated connection keeps its slot before it may be evicted for a waiting one: two round
+/// trips of 100 ms, plus TLS.
+///
+/// After a restart, a node therefore admits at least 2,000 devices a second, and it takes as many idle connections a
+/// second to keep others waiting.
 pub const SIGN_IN_MIN: Duration = Duration::from_millis(250);
-/// How long TLS and signing in may take together.
+/// Timeout for the TLS handshake and authentication together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks for stored wills that are due.
 pub const WILLS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time that devices have to come back once a node has become the active one, before their wills are published: after a power cut a store's network is back
-/// later than the node.
+/// Time that devices have to reconnect to a new leader before their wills are published. After a power cut, a store's
+/// network recovers later than the node.
 pub const WILLS_AFTER: Duration = Duration::from_secs(300);
-/// Unread bytes of an ended connection that are searched for a DISCONNECT: more than Linux buffers for a socket by default.
+/// Most unread bytes of a closed connection that are searched for a DISCONNECT: more than Linux buffers for a socket by
+/// default.
 pub const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Devices at once: about 64 KiB each with TLS.
+/// Most connected clients. Each takes about 64 KiB with TLS.
 pub const DEVICES_MAX: usize = 12_000;
-/// Longest keep-alive; a device that asks for a longer one, or none, has this. Azure's is the same.
+/// Longest keep-alive, the same as Azure's. It also applies to a device that asks for a longer one, or for none.
 pub const KEEP_ALIVE_MAX: Duration = Duration::from_secs(1767);
-/// Shortest keep-alive of a client of AWS's shadows, which AWS counts in place of a shorter one.
+/// Shortest keep-alive of an AWS client. As at AWS, a shorter one is raised to this.
 pub const CLIENT_KEEP_ALIVE_MIN: Duration = Duration::from_secs(30);
-/// How long a device may take to read what it is sent.
+/// Timeout for a write to a client, and for each read of a packet that holds a share of [`LARGE_PACKETS_BYTES_MAX`].
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Desired changes that a device has yet to confirm: as many messages as AWS has under way to a client. Past it changes wait, and come as one.
+/// Most QoS 1 messages that await a client's PUBACK, the same as AWS's in-flight limit. Further desired changes wait,
+/// and may be combined into one.
 pub const UNCONFIRMED_MAX: u16 = 100;
-/// A packet that a device sends this long after a QoS 0 message to it cannot have been in flight before: no packet takes longer.
+/// Delay after a QoS 0 message from which any packet of the device counts as its confirmation. No packet is in flight
+/// this long, so the connection was still alive when the message was sent.
 pub const HEARD_AFTER: Duration = Duration::from_secs(1);
-/// How long devices may take to leave when the node stops.
+/// Timeout for connections to close, when the node stops or a QUIC session has ended.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Connections of one device that take each other's place within this time stand in the audit log: one device that lost its network does so once.
+/// If a device's connection is replaced twice within this time, the audit log records a conflict. A device that merely
+/// lost its network replaces its connection once.
 pub const CONFLICT_WINDOW: Duration = Duration::from_secs(60);
-/// How long a message is tried again while the node is busy; then the connection ends, and the device sends it again.
+/// How long a command is retried while the node is busy. Then the connection is closed, and the device resends its
+/// message.
 pub const RETRY_FOR: Duration = Duration::from_secs(30);
-/// Longest reason in words that a client of MQTT 5 is given.
+/// Longest reason string that is sent to an MQTT 5 client.
 pub const REASON_CHARS_MAX: usize = 512;
-/// Bytes of a key that was made elsewhere, as Azure IoT Hub has them.
+/// Allowed length of an imported key, the same as in Azure IoT Hub.
 pub const KEY_BYTES: RangeInclusive<usize> = 16..=64;
-/// Topic filters of one SUBSCRIBE or UNSUBSCRIBE.
+/// Most topic filters in one SUBSCRIBE or UNSUBSCRIBE.
 pub const FILTERS_MAX: usize = 8;
-/// Life of an AWS client's session beyond its connection, where the client does not say it. AWS's default.
+/// How long an AWS client's persistent session outlives its connection under MQTT 3, which cannot request an interval.
+/// AWS's default.
 pub const CLIENT_SESSION_LIFE: Duration = Duration::from_secs(3600);
-/// Longest time that a client of MQTT 5 may ask for. AWS's bound.
+/// Longest session expiry interval that an AWS client may request with MQTT 5. AWS's limit.
 pub const CLIENT_SESSION_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The end of a session is put off so often while its client is connected, and by so much more: nothing is written when a connection breaks.
+/// Interval at which a connected AWS client's session is renewed. Each renewal adds this much to the expiry time, so
+/// nothing needs to be written when the connection breaks.
 pub const CLIENT_SESSION_PUT_OFF: Duration = Duration::from_secs(15 * 60);
-/// Interval at which sessions are removed that have ended.
+/// Interval at which expired sessions of AWS clients are deleted.
 pub const CLIENT_SESSIONS_SWEPT: Duration = Duration::from_secs(60);
-/// Longest client id that has a session. AWS's bound of all client ids.
+/// Longest client id that can have a persistent session. AWS's limit for all client ids.
 pub const CLIENT_ID_BYTES_MAX: usize = 128;
-/// Connections of AWS clients with one certificate, which a whole fleet may share: there is room for others. Past it the oldest goes.
+/// Most connections with one AWS certificate. A whole fleet may share a certificate, but must leave slots for other
+/// clients. Beyond this, the oldest connection is closed.
 pub const CERTIFICATE_CLIENTS_MAX: usize = DEVICES_MAX / 4;
-/// Topic filters of a connection of an AWS client. AWS's bound.
+/// Most topic filters of an AWS client's connection. AWS's limit.
 pub const CLIENT_FILTERS_MAX: usize = 50;
 /// Longest topic or filter of an AWS client. AWS's limit.
 pub const CLIENT_TOPIC_BYTES_MAX: usize = 256;
@@ -89,23 +107,28 @@ pub const SHADOW_NAME_BYTES_MAX: usize = 64;
 pub const JOB_UPDATE_ATTEMPTS_MAX: usize = 8;
 /// Lifetime of a connection to the provisioning service, which needs only one request.
 pub const PROVISIONING_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest `clientToken` of a request to an AWS shadow. AWS's bound.
+/// Longest `clientToken` in an AWS client's request. AWS's limit.
 pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;
-/// Waiting for the system to accept; a fleet comes at once when a node restarts. Linux keeps no more unless it is set otherwise.
+/// Length of the listen backlog. A whole fleet connects at once after a node restarts, and Linux allows no more by
+/// default.
 pub const BACKLOG: u32 = 4096;
-/// Total bytes kept of the last states that AWS shadow clients were sent of their subscribed things: a thousand of the largest, or as many
-/// usual ones as are allowed. Past it, no more things can be subscribed to.
+/// Memory budget for the state that each AWS client was last sent of each subscribed thing. It fits a thousand of the
+/// largest twins, or typical twins for all allowed clients. Beyond it, subscriptions to further things are refused.
 pub const HEARD_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Updates of `desired` that a connected device has yet to hear as they were made; past it, the device hears them as one.
+/// Most updates of `desired` that are queued individually for a connected device. Beyond this, the device gets one
+/// combined update.
 pub const UPDATES_MAX: usize = 16;
-/// Memory for such updates of all devices, in sum: a hundred that change whole sections, and of usual ones as many as there may be.
+/// Memory budget for the queued updates of all devices. It fits a hundred updates of whole sections, or full queues of
+/// typical updates.
 pub const UPDATES_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Interval at which connected devices are checked again for admission: an expired token or a disabled device stays valid this long at most.
+/// Interval at which the logins of connected devices are checked again. A device stays connected at most this long
+/// after its token expires or it is disabled.
 pub const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
-/// Devices whose admission is checked before other tasks have their turn: some hundred microseconds.
+/// Number of logins that are checked before the task yields: a few hundred microseconds of work.
 pub const ADMISSIONS_AT_ONCE: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Pause before an AWS client that is no thing's device is checked again. Its certificate may have been registered anew.
+/// Pause before retrying to attach a thing for an AWS client that is not the device of any. Its certificate's
+/// registration may have changed.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);

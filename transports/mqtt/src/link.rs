@@ -1,4 +1,5 @@
-//! The messages pending for a connected device, and whether it must disconnect. The way from the cluster to the device's session.
+//! The mailbox through which the cluster reaches a device's session: desired changes, method calls, and the order to
+//! disconnect.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use crate::admission::LoginEvidence;
 use crate::limits::CONFLICT_WINDOW;
 use crate::updates::DesiredUpdateQueue;
 
-/// Shared by the device's session and its [site](crate::site).
+/// A connection's mailbox, shared by the device's session and its [site](crate::site).
 #[derive(Debug)]
 pub(crate) struct DeviceMailbox {
     /// The connection's stay number, which rises with each connection of any device of the site.
@@ -26,7 +27,7 @@ pub(crate) struct DeviceMailbox {
     waiting: Mutex<MailboxContent>,
     wake: Notify,
     ended: CancellationToken,
-    /// The time at which this connection took the place of another of the device.
+    /// The time at which this connection replaced an earlier connection of the device.
     took_over: OnceLock<Instant>,
     admission: OnceLock<LoginEvidence>,
     attachment: OnceLock<AttachmentNo>,
@@ -35,7 +36,7 @@ pub(crate) struct DeviceMailbox {
 #[derive(Debug, Default)]
 struct MailboxContent {
     desired: bool,
-    /// Whether updates of `desired` are kept as they were made.
+    /// Whether updates of `desired` are queued individually.
     takes_updates: bool,
     updates: DesiredUpdateQueue,
     takes_calls: bool,
@@ -57,35 +58,37 @@ impl DeviceMailbox {
         }
     }
 
-    /// Keeps why the device was let in.
+    /// Stores the credentials with which the device logged in.
     pub(crate) fn admit(&self, admission: LoginEvidence) {
         let _ = self.admission.set(admission);
     }
 
-    /// Why the device was let in; `None`: it is just coming, or is no device.
+    /// The credentials with which the device logged in; `None` for an AWS client, or if they are not stored yet.
     pub(crate) fn admission(&self) -> Option<&LoginEvidence> {
         self.admission.get()
     }
 
-    /// The twin has attached the device through this connection.
+    /// Records the attachment that the twin has granted to this connection.
     pub(crate) fn attached_as(&self, attachment: AttachmentNo) {
         let _ = self.attachment.set(attachment);
     }
 
-    /// Number of that attachment.
+    /// The number of this connection's attachment, if it has one.
     pub(crate) fn attachment(&self) -> Option<AttachmentNo> {
         self.attachment.get().copied()
     }
 
-    /// Takes the place of an older connection. `true`: two devices seem to have one name, as the older one comes from elsewhere, or has just
-    /// taken another's place itself.
+    /// Records that this connection replaces an older one.
+    ///
+    /// Returns `true` if two devices seem to share one id: the older connection has another IP address, or has itself
+    /// just replaced a connection.
     pub(crate) fn take_over(&self, before: &Self) -> bool {
         let _ = self.took_over.set(Instant::now());
         let is_lately = |at: &Instant| at.elapsed() < CONFLICT_WINDOW;
         before.peer.ip() != self.peer.ip() || before.took_over.get().is_some_and(is_lately)
     }
 
-    /// `desired` is newer than before, or may be.
+    /// Notifies the session that `desired` may have changed.
     pub(crate) fn desired_changed(&self) {
         self.waiting.lock().desired = true;
         self.wake.notify_one();
@@ -101,7 +104,7 @@ impl DeviceMailbox {
         self.wake.notify_one();
     }
 
-    /// The device hears of `desired` update by update, or no longer.
+    /// Sets whether updates of `desired` are queued individually for the device.
     pub(crate) fn takes_updates(&self, takes: bool) {
         let mut waiting = self.waiting.lock();
         waiting.takes_updates = takes;
@@ -110,7 +113,8 @@ impl DeviceMailbox {
         }
     }
 
-    /// The update that follows this version of `desired`, if it is here. Others may wait behind it.
+    /// Takes the queued update that follows version `known`, if there is one. The change flag is set again if more
+    /// updates are queued.
     pub(crate) fn next_update(&self, known: Version) -> Option<Vec<Op>> {
         let mut waiting = self.waiting.lock();
         let next = waiting.updates.after(known);
@@ -123,12 +127,13 @@ impl DeviceMailbox {
         std::mem::take(&mut self.waiting.lock().desired)
     }
 
-    /// The device listens for method calls, or no longer.
+    /// Sets whether the device subscribes to method calls.
     pub(crate) fn takes_calls(&self, takes: bool) {
         self.waiting.lock().takes_calls = takes;
     }
 
-    /// `false`: the device takes none, or too many wait.
+    /// Queues a method call. Returns `false` if the device does not subscribe to calls, the queue is full, or the
+    /// connection is closing.
     pub(crate) fn call(&self, call: Call) -> bool {
         let mut waiting = self.waiting.lock();
         if !waiting.takes_calls || waiting.calls.len() >= OPEN_CALLS_MAX || self.ended.is_cancelled() {
@@ -144,12 +149,13 @@ impl DeviceMailbox {
         self.waiting.lock().calls.pop_front()
     }
 
-    /// Resolves when something waits. The permit of `notify_one` is kept if nobody waits just now.
+    /// Waits for a desired change or a call. No wake-up is lost, because `notify_one` stores a permit if nobody is
+    /// waiting.
     pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// The connection has to go; the first reason counts.
+    /// Asks the session to close the connection. Only the first reason is kept.
     pub(crate) fn end(&self, why: &str) {
         let mut waiting = self.waiting.lock();
         if !self.ended.is_cancelled() {
@@ -158,12 +164,12 @@ impl DeviceMailbox {
         }
     }
 
-    /// Why the connection has to go, if it has to.
+    /// The reason for closing the connection, if that was requested.
     pub(crate) fn why_ended(&self) -> Option<String> {
         self.ended.is_cancelled().then(|| self.waiting.lock().why_ended.clone())
     }
 
-    /// Resolves when the connection has to go, with the reason.
+    /// Waits until closing the connection is requested, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
         self.ended.cancelled().await;
         self.waiting.lock().why_ended.clone()

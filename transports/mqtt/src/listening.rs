@@ -1,10 +1,10 @@
-//! A device's subscriptions. The twin keeps them for the next connection, since some SDKs subscribe once in their life.
+//! A device's subscriptions. The twin stores them for the next connection, since some SDKs subscribe only once.
 //!
-//! A device may come as Azure's SDK and as a plain client in turn, as where an operator looks at it by hand. Each dialect has subscriptions of its
-//! own, and neither touches the other's.
+//! A device may connect alternately with Azure's SDK and as a plain client, for example when an operator inspects it
+//! manually. Each dialect has its own subscriptions, which the other does not affect.
 //!
-//! An earlier release drops a device's subscriptions, last activity, model and status reason when it rewrites the twin. The device then receives
-//! nothing until it subscribes again.
+//! An earlier release drops a device's subscriptions, last activity, model and status reason when it rewrites the twin.
+//! The device then receives nothing until it subscribes again.
 
 use mqtt_proto::QoS;
 use twin_core::numbers::Version;
@@ -19,14 +19,14 @@ const CONFIRMS: u32 = 1 << 1;
 const CALLS: u32 = 1 << 2;
 /// The device subscribes to refusals.
 const REFUSALS: u32 = 1 << 3;
-/// Stands in place of the other bits where the device has a session, and listens for nothing. Earlier releases see no subscription in
-/// it, which is true.
+/// Marks a session without subscriptions. Earlier releases correctly read this value as no subscriptions.
 const EMPTY: u32 = CONFIRMS;
 /// The number of bits of each dialect.
 const BITS: u32 = 4;
-/// The bits behind those say how many versions of `desired` were delivered over our own topics that the device lacks over Azure's.
+/// The position of the remaining bits, which count the versions of `desired` that were delivered over the plain topics
+/// but not over Azure's.
 const BEHIND: u32 = 2 * BITS;
-/// The largest count of versions behind; it stands for that many or more.
+/// The largest count of versions that Azure's dialect is behind; it stands for that many or more.
 const BEHIND_MAX: u32 = u32::MAX >> BEHIND;
 
 /// Subscriptions of a device.
@@ -45,7 +45,7 @@ impl Subscriptions {
         Self { desired: has(DESIRED).then_some(qos), calls: has(CALLS), refusals: has(REFUSALS) }
     }
 
-    /// The twin keeps these bits: they are never given another meaning.
+    /// Encodes the subscriptions. These bits are stored in twins, so their meaning must never change.
     pub(crate) fn to_bits(self, dialect: TopicDialect) -> u32 {
         let desired = match self.desired {
             None => 0,
@@ -57,8 +57,10 @@ impl Subscriptions {
     }
 }
 
-/// The sessions of all dialects, as the twin stores them. An empty session is distinguished from none, since clients that are told of none
-/// discard the messages that they have yet to resend.
+/// The sessions of all dialects, as the twin stores them.
+///
+/// An empty session differs from no session, because a client whose CONNACK reports no session discards the messages
+/// that it has yet to resend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredSubscriptions(pub(crate) u32);
 
@@ -74,7 +76,7 @@ impl StoredSubscriptions {
         Self(self.0 & !own | bits)
     }
 
-    /// A dialect's session; `None`: there is none.
+    /// A dialect's session, if it has one.
     pub(crate) fn session(self, dialect: TopicDialect) -> Option<Subscriptions> {
         let own = ((1 << BITS) - 1) << shift(dialect);
         (self.0 & own != 0).then(|| Subscriptions::of_bits(self.0, dialect))
@@ -84,18 +86,19 @@ impl StoredSubscriptions {
         Subscriptions::of_bits(self.0, dialect).desired.is_some()
     }
 
-    /// Up to where a device of this dialect has `desired`, where the twin says that it was delivered up to `delivered`.
+    /// The version of `desired` that the device has in this dialect, given the twin's `delivered` version.
     pub(crate) fn known(self, dialect: TopicDialect, delivered: Version) -> Version {
         match dialect {
             TopicDialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
             TopicDialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
-            // It is sent the whole section each time, and so never too much.
+            // A plain client always gets the whole section, so resending it is harmless.
             TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => Version::default(),
             TopicDialect::Plain => delivered,
         }
     }
 
-    /// A device of this dialect has `desired` up to a version, and the twin said `delivered` before.
+    /// Updates the count of versions behind after `version` was delivered in this dialect. `delivered` is the twin's
+    /// delivered version before that.
     pub(crate) fn heard(self, dialect: TopicDialect, delivered: Version, version: Version) -> Self {
         let behind = match dialect {
             TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => {
@@ -157,13 +160,13 @@ mod tests {
         let kept = StoredSubscriptions::default().with(Some(all), azure);
         let both = kept.with(Some(Subscriptions { calls: false, ..all }), plain);
         assert_eq!((both.session(azure), both.with(None, plain)), (Some(all), kept));
-        // A plain client was sent 5 to 7, and then 8 and 9.
+        // A plain client receives versions 5 to 7, and then 8 and 9.
         let visited = both.heard(plain, four, seven).heard(plain, seven, nine);
         assert_eq!((visited.known(azure, nine), visited.session(azure)), (four, Some(all)));
         assert_eq!(visited.heard(azure, nine, nine).known(azure, nine), nine);
         let long = both.heard(plain, four, Version::new(1 << 40));
         assert_eq!(long.known(azure, Version::new(1 << 40)), Version::default(), "all of it is sent");
-        // Where Azure's SDK never came there is nothing to tell apart.
+        // Without an Azure subscription, no count of versions behind is kept.
         let only = StoredSubscriptions::default().with(Some(all), plain);
         assert_eq!((only.heard(plain, four, seven), only.known(plain, seven)), (only, seven));
         assert_eq!(both.known(plain, seven), Version::default());

@@ -27,11 +27,11 @@ use crate::{azure, plain};
 pub(crate) enum TopicDialect {
     /// The topics of Azure IoT Hub.
     Azure,
-    /// Our own.
+    /// Twinmesh's own topics, below `twins/{id}/`.
     Plain,
 }
 
-/// A device that has shown its key.
+/// An authenticated device, with the settings from its CONNECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceLogin {
     pub(crate) device: TwinId,
@@ -40,13 +40,13 @@ pub(crate) struct DeviceLogin {
     pub(crate) is_provisioning: bool,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
-    /// The device's will, to one of its plain topics in either dialect.
+    /// The device's will. Its topic is a plain topic, even in Azure's dialect.
     pub(crate) will: Option<MqttWill>,
-    /// Silence after which the device is gone.
+    /// The keep-alive timeout: a device that is silent for this long is disconnected.
     pub(crate) silence_max: Duration,
-    /// The evidence on which the device was let in.
+    /// The credentials with which the device logged in.
     pub(crate) admission: LoginEvidence,
-    /// The model that the device declares; empty: none.
+    /// The model id that the device declares, or an empty string.
     pub(crate) model_id: String,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct ConnectRefusal {
     pub(crate) denial: ConnackFailure,
     /// The id that the client claims.
     pub(crate) device: String,
-    /// The explanation for people.
+    /// The explanation for the log and the audit log.
     pub(crate) why: String,
 }
 
@@ -111,8 +111,9 @@ impl LoginContext<'_> {
     }
 }
 
-/// Checks the name, and the password or else the certificate. The user name says which dialect it is: Azure's is
-/// `{host}/{device}/?api-version=...`, ours `{device}`.
+/// Authenticates a device by its password or, if it sends none, by its certificate.
+///
+/// The user name selects the dialect: `{host}/{device}/?api-version=...` for Azure's, and `{device}` for the plain one.
 pub(crate) fn login(
     connect: &ConnectPacket,
     certificate: Option<CertificateKey>,
@@ -133,7 +134,8 @@ pub(crate) fn login(
         return Err(refused(ConnackFailure::Identifier, why));
     }
     let will = match dialect {
-        // A hub publishes only a will that is telemetry. Any other is ignored, so that it does not lock the firmware out.
+        // IoT Hub publishes only wills to the telemetry topic. Other wills are ignored, not refused, so that existing
+        // firmware can connect.
         TopicDialect::Azure => connect.will.as_ref().and_then(|will| azure::telemetry_will(will, &device)),
         TopicDialect::Plain => connect.will.clone(),
     };
@@ -184,7 +186,7 @@ pub(crate) fn login(
             keys.extend(group_keys);
         }
         if key.is_none() && group.is_none() {
-            // Only the key that has signed the token can tell what else is wrong with it.
+            // Prefer the error from the key that signed the token. All other keys only report a wrong signature.
             let errors = keys.iter().filter_map(|key| check(key).err());
             let error = errors.reduce(|one, other| if one == TokenError::Signature { other } else { one });
             return Err(unauthorized(
@@ -213,13 +215,14 @@ pub(crate) fn claimed_device(user: &str) -> (TopicDialect, &str) {
     }
 }
 
-/// The model that a user name of Azure's names. What is too long is none.
+/// The `model-id` in an Azure user name; empty if it is missing or too long.
 fn model_id(user: &str) -> String {
     let given = user.split_once('?').and_then(|(_, fields)| url_decoded(field(fields, "model-id")?));
     given.filter(|id| id.len() <= NOTE_BYTES_MAX).unwrap_or_default()
 }
 
-/// How long a client may be silent, where a keep-alive below `keep_alive_min` counts as that.
+/// The keep-alive timeout: 1.5 times the client's keep-alive, which is first clamped between `keep_alive_min` and
+/// [`KEEP_ALIVE_MAX`].
 pub(crate) fn silence_max(connect: &ConnectPacket, keep_alive_min: Duration) -> Duration {
     let asked = Duration::from_secs(connect.keep_alive_seconds.into());
     let keep_alive = if asked.is_zero() { KEEP_ALIVE_MAX } else { asked.clamp(keep_alive_min, KEEP_ALIVE_MAX) };
@@ -248,7 +251,8 @@ mod tests {
         }
     }
 
-    /// `lamp-7` has a certificate, `lamp-5` one that is known by its thumbprint, `lamp-9` two keys of its own, and `lamp-4` is disabled.
+    /// Test credentials: `lamp-7` has a certificate, `lamp-5` has thumbprints, `lamp-9` has two imported keys, and
+    /// `lamp-4` is disabled.
     struct Lamp;
 
     impl CredentialLookup for Lamp {
@@ -346,7 +350,7 @@ mod tests {
         assert_eq!(denial(&connect("lamp-8", "anything", &key)), ConnackFailure::Unauthorized);
         assert_eq!(denial(&connect("lamp-6", "anything", "")), ConnackFailure::Unauthorized);
         assert_eq!(denial(&connect("", "anything", &key)), ConnackFailure::Identifier);
-        // Keys of its own stand in the place of that which the cluster would give it.
+        // Imported keys replace the derived key.
         for (key, lets_in) in [([1; 20], true), ([2; 20], true), ([3; 20], false)] {
             let key = STANDARD.encode(key);
             assert_eq!(login(&connect("lamp-9", "anything", &key)).is_ok(), lets_in);
@@ -355,7 +359,7 @@ mod tests {
         assert_eq!(denial(&connect("lamp-9", "anything", &derived)), ConnackFailure::Unauthorized);
         let disabled = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-4").unwrap()).to_base64();
         assert_eq!(login(&connect("lamp-4", "anything", &disabled)).unwrap_err().why, "the device is disabled");
-        // A key is no token: a stolen password of an Azure device is good for an hour, not for ever.
+        // Azure's dialect accepts only tokens, not the key itself, so that a stolen password expires.
         assert_eq!(denial(&connect("hub/lamp-6/?api-version=1", "lamp-6", &key)), ConnackFailure::Unauthorized);
         assert_eq!(denial(&connect("hub/lamp-6/m/?api-version=1", "lamp-6/m", &key)), ConnackFailure::Identifier);
     }

@@ -21,28 +21,29 @@ use crate::keys::MasterKey;
 use crate::slots::MqttStats;
 use crate::websocket::ReadAhead;
 
-/// An incident that does not occur in normal operation.
+/// A security event, for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MqttIncident {
-    /// A device was not let in.
+    /// A client's connection was refused.
     Refused {
         /// The id that the client claimed; may be any text.
         device: String,
         /// The client's address.
         peer: SocketAddr,
-        /// Why.
+        /// The reason for the refusal.
         why: String,
     },
-    /// TLS with whatever came did not come to be.
+    /// The TLS handshake failed.
     TlsFailed {
         /// The client's address.
         peer: SocketAddr,
         /// The client refused the node's certificate.
         distrusts: bool,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// A device signed in from another address while it was connected: the older connection was closed.
+    /// Two devices seem to share one id: a connection was replaced from another IP address, or twice in a short time.
+    /// The older connection was closed.
     Replaced {
         /// The device's id.
         device: String,
@@ -68,11 +69,11 @@ pub trait CredentialLookup: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// The site of a client of AWS's shadows, by the SHA-256 of its certificate's public key; `None`: the certificate is none's, or there is
-    /// nothing more that it might touch.
+    /// The site of an AWS client, by the SHA-256 of its certificate's public key. `None` if the certificate is not
+    /// registered, or all of its things are deleted or disabled.
     fn site_of_client(&self, certificate: &[u8; 32]) -> Option<SiteId>;
 
-    /// May that client read and change this thing?
+    /// Whether the AWS client with this certificate may read and change the thing.
     fn may_access_thing(&self, certificate: &[u8; 32], thing: &TwinId) -> bool;
 
     /// The only thing that the client's certificate names; `None` if it names none or several, or covers its whole site.
@@ -80,44 +81,45 @@ pub trait CredentialLookup: Send + Sync {
         None
     }
 
-    /// The thing that a client is the device of: the one named like the client, if the certificate names it, or else its only one.
+    /// The thing whose device the client is: the thing named by the client id if the certificate names it, or else the
+    /// certificate's only thing.
     fn thing_of_client(&self, _certificate: &[u8; 32], _client_id: Option<&TwinId>) -> Option<TwinId> {
         None
     }
 }
 
-/// Key of a session of AWS's clients.
+/// The key of an AWS client's persistent session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionKey {
     /// Site of the certificate's things.
     pub site: SiteId,
     /// SHA-256 of the certificate's public key.
     pub certificate: [u8; 32],
-    /// The client's own name.
+    /// The MQTT client id.
     pub client_id: Arc<str>,
 }
 
-/// Subscriptions of a client of AWS's shadows, for its next connection.
+/// An AWS client's persistent session: the subscriptions for its next connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSession {
-    /// When the session ends, if the client does not come before.
+    /// The time at which the session expires, unless it is renewed.
     pub ends_at: WallTime,
     /// Topic filters.
     pub filters: Vec<String>,
 }
 
-/// Keeps sessions of AWS's clients for all nodes.
+/// Stores the persistent sessions of AWS clients, so that they can resume on any node.
 pub trait ClientSessions: Send + Sync {
-    /// The session as it was committed before the call; `None`: there is none, or it has ended.
+    /// Reads a session, including all commits before the call. Returns `None` if there is none, or it has expired.
     fn find(&self, key: SessionKey) -> BoxedFuture<Result<Option<ClientSession>, Refusal>>;
 
-    /// Keeps a session in the place of the one that there was. `false`: there is no room for it.
+    /// Stores a session, replacing any earlier one. Returns `false` if the limit of stored sessions is reached.
     fn keep(&self, key: SessionKey, session: ClientSession) -> BoxedFuture<Result<bool, Refusal>>;
 
     /// Removes a session, if there is one.
     fn forget(&self, key: SessionKey) -> BoxedFuture<Result<(), Refusal>>;
 
-    /// Removes those that have ended, where this node serves their clients.
+    /// Deletes the expired sessions of the clients that this node is responsible for.
     fn sweep(&self) -> BoxedFuture<Result<(), Refusal>>;
 }
 
@@ -126,9 +128,9 @@ pub trait ClientSessions: Send + Sync {
 pub struct TlsClient {
     /// The client's address.
     pub addr: SocketAddr,
-    /// The certificate whose key it has proven to hold; nobody has looked at who that is.
+    /// The certificate whose private key the client has proven to hold. Whether it is registered has not been checked.
     pub certificate: Option<CertificateKey>,
-    /// The protocol that was agreed on by ALPN.
+    /// The protocol that ALPN negotiated.
     pub alpn: Option<Vec<u8>>,
     /// The result of verifying the certificate against the group CAs; `None` without a certificate or such a CA.
     pub issued: Option<IssuedCertificate>,
@@ -147,19 +149,19 @@ pub struct ForwardingConnection {
     pub over: BoxedFuture<()>,
 }
 
-/// Whom a CONNECT says that it comes from, before that is checked.
+/// The identity that a CONNECT claims, before authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimedIdentity {
     /// A device.
     Device(TwinId),
-    /// A client of AWS's shadows, by the SHA-256 of its certificate's public key.
+    /// An AWS client, by the SHA-256 of its certificate's public key.
     Client([u8; 32]),
 }
 
-/// Wills by device, each with the lead under which this node serves the device's cell.
+/// Stored wills by device, each with the leadership under which this node serves the device's cell.
 pub type DeviceWills = Vec<(TwinId, Will, OwnerClock)>;
 
-/// Knowledge of which node serves devices, the way there, and what devices left with it.
+/// The server's view of the cluster: which node serves devices, how to forward connections to it, and the stored wills.
 pub trait DeviceRouting: Send + Sync {
     /// The routing for one client, if it depends on who the client is; `None` if one node serves all.
     fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
@@ -170,39 +172,43 @@ pub trait DeviceRouting: Send + Sync {
     /// Does this node serve devices now? A standby does not.
     fn serves(&self) -> bool;
 
-    /// Resolves once everything can be read here that was registered before the call. Refused where another node may serve devices by now.
+    /// Resolves once everything that was committed before the call can be read on this node. Refused if another node
+    /// may have become the leader.
     fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>>;
 
-    /// Number of the lead under which this node serves devices, another one with each; `None`: it serves none.
+    /// A number that identifies this node's current leadership, and changes with it; `None` if the node serves no
+    /// devices.
     fn lead(&self) -> Option<u64> {
         self.serves().then_some(0)
     }
 
-    /// The will that is kept of a device.
+    /// A device's stored will.
     fn will(&self, device: &TwinId) -> Option<Will> {
         let _ = device;
         None
     }
 
-    /// Wills that devices left before this node had its lead.
+    /// The wills that were stored before this node's current leadership.
     fn wills_left(&self) -> BoxedFuture<Result<DeviceWills, Refusal>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Opens a connection on behalf of this client, which arrives at [`ForwardedDeviceHandler::serve`](crate::ForwardedDeviceHandler::serve) there.
+    /// Forwards a client's connection to the node that serves it, where it arrives at
+    /// [`ForwardedDeviceHandler::serve`](crate::ForwardedDeviceHandler::serve).
     fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>>;
 }
 
-/// Serves HTTP to a client at this address.
+/// A handler for HTTP connections, which is given the stream and the client's address.
 pub type ServeHttp = Arc<dyn Fn(ReadAhead<TlsStream<TcpStream>>, SocketAddr) + Send + Sync>;
 
-/// A second port, for MQTT and HTTP. Who asks for `http/1.1` by ALPN, or for nothing, is served by what the first bytes are: MQTT, a WebSocket for
-/// it, or HTTP.
+/// A second port, which serves both MQTT and HTTP.
+///
+/// If ALPN selects `http/1.1` or nothing, the client's first bytes decide between MQTT, MQTT over WebSockets, and HTTP.
 #[derive(Clone)]
 pub struct HttpsPort {
     /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
-    /// Takes the connections that are not MQTT.
+    /// The handler for connections that are not MQTT.
     pub serve: ServeHttp,
 }
 
@@ -211,26 +217,26 @@ pub struct HttpsPort {
 pub struct MqttOptions {
     /// The address to listen on, by TCP and by UDP; port 0 lets the system choose.
     pub addr: SocketAddr,
-    /// The key by which devices learn that the node was killed and started again.
+    /// The key for QUIC stateless resets, which tell devices that the node has restarted and lost their connections.
     pub reset_key: ResetKey,
-    /// `None`: there is no such port.
+    /// The second port, which also serves HTTP, if there is one.
     pub https: Option<HttpsPort>,
     /// TLS configuration, from
     /// [`NodeCertificates::mqtt_server_config`](twin_transports::tls::NodeCertificates::mqtt_server_config).
     pub tls: rustls::ServerConfig,
     /// The host name that provisioning assigns devices to; `None`: the name that the device asked for, or `localhost`.
     pub hub_name: Option<String>,
-    /// The key that devices' keys are derived from; `None` as long as there is none.
+    /// Returns the key that device keys are derived from, or `None` until one exists.
     pub master_key: Arc<dyn Fn() -> Option<MasterKey> + Send + Sync>,
-    /// Whom a certificate stands for.
+    /// The registered credentials of devices and AWS clients.
     pub certificates: Arc<dyn CredentialLookup>,
-    /// Keeps the sessions of AWS's clients.
+    /// The store for the persistent sessions of AWS clients.
     pub client_sessions: Arc<dyn ClientSessions>,
-    /// The other nodes.
+    /// The routing to the node that serves a client.
     pub nodes: Arc<dyn DeviceRouting>,
-    /// Hears of what should not happen.
+    /// Called for each security event.
     pub on_happened: Arc<dyn Fn(MqttIncident) + Send + Sync>,
-    /// The clock by whose wall time tokens end.
+    /// The clock against which tokens and certificates expire.
     pub clock: Arc<dyn Clock>,
     /// The counters that the server updates.
     pub stats: Arc<MqttStats>,

@@ -26,7 +26,7 @@ pub(crate) struct ConnectPacket {
     pub(crate) client_id: Arc<str>,
     pub(crate) user: Option<Arc<str>>,
     pub(crate) password: Option<Bytes>,
-    /// 0: none is asked for.
+    /// The requested keep-alive; 0 disables it.
     pub(crate) keep_alive_seconds: u16,
     /// The client asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
@@ -53,12 +53,12 @@ pub(crate) struct SubscriptionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetainPolicy {
     Always,
-    /// Only if the client had not subscribed before.
+    /// Only if the subscription is new.
     IfNew,
     Never,
 }
 
-/// How packets are written.
+/// The protocol version, which determines how packets are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MqttVersion {
     /// MQTT 3.1 and 3.1.1.
@@ -66,37 +66,37 @@ pub(crate) enum MqttVersion {
     Five,
 }
 
-/// State of a client's session when the client is let in.
+/// The state of a client's session, as the CONNACK reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionState {
-    /// The session is that of an earlier connection.
+    /// Whether the session of an earlier connection is resumed.
     pub(crate) is_resumed: bool,
-    /// Seconds for which the session outlives the connection; [`u32::MAX`]: for good.
+    /// Seconds for which the session outlives the connection; [`u32::MAX`] means forever.
     pub(crate) kept_seconds: u32,
 }
 
-/// How a client wants to be spoken to, as its CONNECT says or its version has it.
+/// A connection's parameters, from the client's CONNECT or the defaults of its protocol version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionParameters {
     pub(crate) version: MqttVersion,
-    /// Seconds for which the client's session is to outlive the connection; 0: not at all.
+    /// The requested session expiry interval; 0 if the session ends with the connection.
     pub(crate) session_seconds: u32,
-    /// Largest packet that the client takes.
+    /// The largest packet that the client accepts.
     pub(crate) packet_bytes_max: usize,
-    /// Messages with QoS 1 that it takes before it confirms one.
+    /// The most unacknowledged QoS 1 messages that the client accepts (Receive Maximum).
     pub(crate) receive_max: u16,
-    /// 0: none is asked for.
+    /// The requested keep-alive; 0 disables it.
     pub(crate) keep_alive_seconds: u16,
-    /// Whether the client wants reasons in words, also where a message was refused.
+    /// Whether the client accepts reason strings in a PUBACK (Request Problem Information).
     pub(crate) wants_reasons: bool,
-    /// The client asks for authentication in more than one packet.
+    /// Whether the client requests MQTT 5's enhanced authentication.
     pub(crate) wants_exchange: bool,
     /// The client sent no client id.
     pub(crate) wants_id: bool,
 }
 
 impl ConnectionParameters {
-    /// `lasts`: its session outlives the connection.
+    /// The parameters of an MQTT 3 connection. `lasts` is true if the session outlives the connection.
     pub(crate) fn of_version3(lasts: bool) -> Self {
         Self {
             version: MqttVersion::Three,
@@ -116,17 +116,17 @@ impl ConnectionParameters {
 pub(crate) struct PublishPacket {
     pub(crate) qos_pid: QosPid,
     pub(crate) topic: TopicName,
-    /// Refused where it was too large to be kept.
+    /// The payload, or a refusal if it was too large and has been discarded.
     pub(crate) payload: Result<Bytes, Refusal>,
 }
 
-/// Why a client is not let in.
+/// Why a CONNECT is refused, as the CONNACK reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnackFailure {
     Version,
     Identifier,
     Unauthorized,
-    /// The client asks for authentication in more than one packet, which is not supported.
+    /// The client requests MQTT 5's enhanced authentication, which is not supported.
     Exchange,
     Unavailable,
 }

@@ -1,5 +1,7 @@
-//! Our own topics below `twins/{id}/`, for any MQTT client. A device publishes to `reported`, `events/{name}`, `alarms/{name}`, `rejected`
-//! and `answers/{call}`, and subscribes to `desired`, `methods/#` and `refused`.
+//! The plain dialect: Twinmesh's own topics below `twins/{id}/`, for any MQTT client.
+//!
+//! A device publishes to `reported`, `events/{name}`, `alarms/{name}`, `rejected` and `answers/{call}`, and subscribes
+//! to `desired`, `methods/#` and `refused`.
 
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::ids::TwinId;
@@ -36,7 +38,7 @@ impl PlainMessageKind<'_> {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Rejection {
     pub(crate) path: Path,
-    /// The value that the device means; `None`: the one that it was sent last.
+    /// The rejected value; `None` for the value that the device was last sent.
     pub(crate) value: Option<Value>,
     pub(crate) reason: String,
 }
@@ -81,8 +83,8 @@ pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKi
     }
 }
 
-/// The alarm that a message raises: an object with `severity` and `payload`, of which either may be left out. Its time is the node's, as that of a
-/// gateway's alarm is the gateway's.
+/// Parses an alarm: an object with the optional members `severity` and `payload`. The node sets the alarm's time, as a
+/// gateway does for its devices.
 pub(crate) fn alarm(name: &str, message: Value, now: WallTime) -> Result<Alarm, Refusal> {
     let invalid = |why: &str| Err(Refusal::Invalid { message: format!("alarm {name:?}: {why}") });
     let Value::Object(mut members) = message else { return invalid("must be an object with severity and payload") };

@@ -1,7 +1,7 @@
-//! Azure's Device Provisioning Service (DPS), which tells a device to which hub it belongs.
+//! Azure's Device Provisioning Service (DPS), which assigns a device to a hub.
 //!
-//! A device that passes the login is already registered, so the answer is always this cluster and nothing is stored. The connection does not
-//! attach the twin, and leaves the device's other connection alone.
+//! A device that passes the login is already registered, so the response is always this cluster and nothing is stored.
+//! The connection does not attach the twin, and does not replace the device's other connection.
 
 use std::convert::Infallible;
 
@@ -135,7 +135,7 @@ fn check_registration(body: &[u8], device: &TwinId) -> Result<(), String> {
     Ok(())
 }
 
-/// The SDK for Python needs `substatus`, and the one for embedded C `operationId`.
+/// The response to a registration. The Python SDK needs `substatus`, and the embedded C SDK needs `operationId`.
 fn assignment(device: &TwinId, hub: &str) -> Value {
     let state = object([
         ("registrationId", device.as_str().into()),

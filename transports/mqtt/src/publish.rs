@@ -23,7 +23,7 @@ use crate::packet::PublishPacket;
 use crate::session::{DeviceSession, unreadable};
 use crate::{azure, plain};
 
-/// Status of an answer to a method call that could not be given as it was.
+/// The status that a caller gets if the device's response to a method call is refused.
 const ANSWER_REFUSED: i32 = 500;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
@@ -104,8 +104,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Acknowledges a message, also one that was refused permanently, or the device would resend it for ever. A device that subscribes to
-    /// refusals is told.
+    /// Acknowledges a message, even a permanently refused one, which the device would otherwise resend forever. A
+    /// refusal is also audited, and sent to the device if it subscribes to refusals.
     async fn settle(
         &mut self,
         packet: Option<Pid>,
@@ -140,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.commit_state(StateBody::Report(ops), bytes).await
     }
 
-    /// Rejects a desired property, unless it has another value by now.
+    /// Records the device's rejection of a desired property, unless the property has changed since.
     async fn reject(
         &mut self,
         plain::Rejection { path, value, reason }: plain::Rejection,
@@ -176,7 +176,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     fn answer_call(&self, call: CallNo, status: i32, payload: Result<Bytes, Refusal>) {
         let outcome = match payload.and_then(|payload| azure::call_answer(&payload)) {
             Ok(payload) => CallOutcome::Answered { status, payload },
-            // A gateway reports an answer that the node would not take in the same way.
+            // A gateway reports an invalid response in the same way.
             Err(refusal) => {
                 CallOutcome::Answered { status: ANSWER_REFUSED, payload: refusal.to_string().as_str().into() }
             }
@@ -225,12 +225,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         Ok(taken)
     }
 
-    /// A refused message leaves its number to the next one.
+    /// Submits a command with a sequence number. The inner error refuses only the message, whose number the next
+    /// message reuses.
     async fn number(&mut self, command: TwinCommand, bytes: usize) -> Result<Result<(), Refusal>, DisconnectReason> {
         match self.asking.ask(command, bytes).await? {
             Ok(_) => Ok(Ok(())),
-            // Of the connection, not of the message: it may be taken on the next one. Where the twin was deleted there is none, unless it was
-            // made again, maybe at another site.
+            // These refusals concern the connection, not the message, so close it without a PUBACK: the next connection
+            // may deliver the message. A deleted twin's device cannot reconnect unless the twin is recreated, possibly
+            // in another site.
             Err(
                 refusal @ (Refusal::Superseded
                 | Refusal::NotAttached
@@ -267,7 +269,8 @@ mod tests {
     use super::*;
     use crate::scripted::session;
 
-    /// The bytes sent to a device that publishes an event with QoS 1 and then leaves, when the twin gives this answer.
+    /// Returns the bytes sent to a device that publishes an event with QoS 1 and then disconnects, if the twin responds
+    /// with `answer`.
     async fn sent_after(answer: Refusal) -> Vec<u8> {
         let (session, mut device) = session(move |_| Err(answer.clone()), None);
         let topic = "twins/lamp/events/door";

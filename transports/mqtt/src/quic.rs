@@ -1,4 +1,4 @@
-//! MQTT over QUIC: the client opens one stream and speaks on it as it would on TLS.
+//! MQTT over QUIC: the client opens one bidirectional stream, and uses it like a TLS connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::serve::{MqttServerState, PreLoginConnection};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::{PreLoginLimiter, PreLoginSlot};
 
-/// The port's task.
+/// Accepts QUIC connections until the server stops.
 pub(crate) async fn run<B: SessionBackend>(
     endpoint: Endpoint,
     door: Arc<MqttServerState<B>>,
@@ -32,7 +32,8 @@ pub(crate) async fn run<B: SessionBackend>(
             incoming = endpoint.accept() => incoming,
         };
         let Some(incoming) = incoming else { return };
-        // Costs a client that can receive at its source address one round trip. Others would push out those that can.
+        // Under load, validate the source address with a QUIC Retry. That costs a real client one round trip, and keeps
+        // spoofed addresses from evicting real clients.
         if unauthenticated.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
             let _retried = incoming.retry();
             continue;
@@ -89,7 +90,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         let stream = Box::new(tokio::io::join(recv, send));
         let client = self.quic_client(&connection, peer);
         self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
-        // The last words get lost where the connection ends with the stream. The client closes it when it has read them.
+        // Closing the connection with the stream would lose the last packets. Wait for the client to read them and
+        // close it.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;
     }
 

@@ -1,10 +1,12 @@
-//! A standby's side of devices that reached it: their bytes go to the node that serves devices, and the answers back.
+//! Forwards a device's connection from a standby to the node that serves the device, and relays the bytes in both
+//! directions.
 //!
-//! TLS ends here, because the device checks the name and the certificate of the node that it reached, which may be this one's only. What TLS
-//! has shown travels with the stream ([`TlsClient`]); who the device is, is decided by the node that serves it.
+//! The standby terminates TLS, because the device verifies the name and certificate of the node that it reached, which
+//! other nodes may not have. The results of the handshake ([`TlsClient`]) are forwarded with the stream, and the
+//! serving node authenticates the device.
 //!
-//! **Invariant:** a connection is sent on once it has said a whole CONNECT, and counts among those that have not signed in until the other
-//! node answers. So clients that say nothing take nothing of the links between nodes.
+//! **Invariant:** a connection is forwarded only after a complete CONNECT, and counts as unauthenticated until the
+//! other node responds. So idle clients use no capacity of the links between nodes.
 
 use std::io;
 
@@ -19,7 +21,7 @@ use crate::serve::{MqttServerState, PreLoginConnection};
 use crate::wire::PacketStream;
 
 impl<B: SessionBackend> MqttServerState<B> {
-    /// Sends a client on whose first packet is here.
+    /// Forwards a client whose first packet has arrived.
     pub(crate) async fn send_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stranger: PreLoginConnection<PacketStream<S>>,
@@ -54,7 +56,8 @@ impl<B: SessionBackend> MqttServerState<B> {
     }
 }
 
-/// The other node, and the beginning of its answer.
+/// Opens a stream to the serving node and sends it the client's first bytes. Returns the stream and the start of the
+/// response.
 async fn reach(
     nodes: &dyn DeviceRouting,
     client: TlsClient,
@@ -80,10 +83,10 @@ async fn carry(
     let (mut from_client, mut to_client) = split(client);
     let (mut from_node, mut to_node) = split(stream);
     let up = async {
-        // How it ends is of no interest: the client has gone.
+        // An error needs no handling: the client's side has ended either way.
         let _ = copy(&mut from_client, &mut to_node).await;
         let _ = to_node.shutdown().await;
-        // The node hears of it, and ends its side.
+        // Give the node time to see the shutdown and close its side.
         sleep_until(Instant::now() + ANSWER_TIMEOUT).await;
     };
     tokio::select! {
@@ -93,7 +96,7 @@ async fn carry(
     }
 }
 
-/// Copies the node's bytes to the client until the node ends, or the client takes no more.
+/// Copies the node's bytes to the client until the node closes the stream, or a write to the client fails or times out.
 async fn answer(node: &mut (impl AsyncRead + Unpin), client: &mut (impl AsyncWrite + Unpin)) {
     let mut piece = vec![0; READ_BYTES];
     while let Ok(length @ 1..) = node.read(&mut piece).await {
@@ -115,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    /// As where a device was switched off, and the network says nothing.
+    /// Simulates a device that was switched off without a TCP reset.
     #[tokio::test(start_paused = true)]
     async fn a_device_that_reads_nothing_is_let_go_and_the_node_hears_of_it() {
         let (mut client, _silent_device) = duplex(4 * READ_BYTES);

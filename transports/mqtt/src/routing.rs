@@ -1,4 +1,4 @@
-//! Finds where a client belongs after its CONNECT: when several nodes lead sites, its identity decides which one serves it.
+//! Routes a client after its CONNECT. With several cells, the identity that it claims decides which node serves it.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::packet::{ClientPacket, ConnectPacket};
 use crate::serve::MqttServerState;
 use crate::wire::PacketStream;
 
-/// The identity that the client claims; `None`: nobody who could be registered.
+/// The identity that the client claims; `None` if the CONNECT has no valid one.
 fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
     if aws::is_client(connect, certificate) {
         return certificate.map(|key| ClaimedIdentity::Client(key.sha256));
@@ -24,7 +24,7 @@ fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option
 }
 
 impl<B: SessionBackend> MqttServerState<B> {
-    /// The node that serves the client whose CONNECT is here, and the way there.
+    /// Returns the routing for the client whose CONNECT is buffered in `wire`.
     pub(crate) fn nodes_of<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &PacketStream<S>,

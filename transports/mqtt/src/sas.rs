@@ -1,7 +1,7 @@
-//! SAS tokens, with which Azure's SDKs show that they have a key without showing it.
+//! Shared access signature (SAS) tokens, with which Azure's SDKs prove that they hold a key without sending it.
 //!
-//! A device's token may name any host, because a list of names would lock out a fleet whenever a name or a load balancer changed. The price is that a
-//! token can be reused at another service that has the same key.
+//! A device's token may name any host, because a list of names would lock out a fleet whenever a name or a load
+//! balancer changed. The price is that a token can be reused at another service that has the same key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,10 +13,11 @@ use crate::text::{field, url_decoded};
 /// The prefix of every token.
 pub(crate) const SCHEME: &str = "SharedAccessSignature ";
 
-/// A token as it was sent: `SharedAccessSignature sr={resource}&sig={signature}&se={end}[&skn={policy}]`, in any order.
+/// A parsed token: `SharedAccessSignature sr={resource}&sig={signature}&se={expiry}[&skn={policy}]`, with the fields in
+/// any order.
 #[derive(Debug)]
 pub struct SasToken<'a> {
-    /// The resource as it was sent, which is what was signed: some clients write `%2f` and some `%2F`.
+    /// The resource exactly as it was sent and signed: some clients write `%2f`, and others `%2F`.
     sent: &'a str,
     resource: String,
     signature: Vec<u8>,
@@ -26,7 +27,7 @@ pub struct SasToken<'a> {
 }
 
 impl<'a> SasToken<'a> {
-    /// Reads a token. `None`: it is none.
+    /// Parses a token; `None` if it is malformed.
     pub fn parse(token: &'a str) -> Option<Self> {
         let fields = token.strip_prefix(SCHEME)?.trim();
         let sent = field(fields, "sr")?;
@@ -50,18 +51,18 @@ impl<'a> SasToken<'a> {
         self.policy.as_deref()
     }
 
-    /// Did this key sign the token? Takes the same time for all that did not.
+    /// Whether this key signed the token. Compares in constant time.
     pub fn is_signed_by(&self, key: &[u8]) -> bool {
         let signed = format!("{}\n{}", self.sent, self.ends);
         hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, key), signed.as_bytes(), &self.signature).is_ok()
     }
 
-    /// The time at which the token ends.
+    /// The token's expiry time.
     pub(crate) fn ends_at(&self) -> WallTime {
         self.ends_at
     }
 
-    /// Has the token ended?
+    /// Whether the token has expired.
     pub fn has_ended(&self, now: WallTime) -> bool {
         self.ends_at <= now
     }
@@ -71,7 +72,8 @@ impl<'a> SasToken<'a> {
 mod tests {
     use super::*;
 
-    /// Made by the Python SDK (`azure-iot-hub` 2.7.0) with the key `BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=`.
+    /// The Python SDK (`azure-iot-hub` 2.7.0) generated this token with the key
+    /// `BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=`.
     #[test]
     fn a_policys_token_is_read_whatever_the_order_of_its_fields() {
         let token = "SharedAccessSignature sr=twins.example&sig=68BX9X847dwUEJWl0w2GYFPp%2B%2B5LTFdnToMxGGac1CQ%3D&se=2000000000&skn=back-office";

@@ -1,4 +1,4 @@
-//! For tests: a cluster that answers what a test says, where no cluster that runs can be brought to do so.
+//! A scripted backend for tests that need responses which are hard to provoke in a real cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'stati
     fn heartbeat(&self, _: &GatewayId, _: u64, _: Heartbeat) {}
 }
 
-/// The session of a device `lamp` that speaks plain MQTT, and the device's end of the connection.
+/// Creates a session of the plain MQTT device `lamp`, and returns it with the device's end of the connection.
 pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'static>(
     answer: F,
     will: Option<MqttWill>,

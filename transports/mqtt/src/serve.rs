@@ -1,4 +1,4 @@
-//! A connection from its first byte to its session.
+//! Takes a connection through the TLS handshake, routing and authentication, and starts its session.
 
 use std::io;
 use std::net::SocketAddr;
@@ -49,7 +49,7 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
     pub(crate) places: ClientSlots,
     /// Memory budget for large messages of devices, in bytes.
     pub(crate) messages: Arc<Semaphore>,
-    /// Memory budget for what clients of AWS's shadows heard last, in bytes.
+    /// Memory budget for the state that AWS clients were last sent of their things, in bytes.
     pub(crate) heard: Arc<Semaphore>,
     pub(crate) refused_wills: Arc<RefusedWills>,
 }
@@ -58,25 +58,25 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
 #[derive(Clone)]
 pub(crate) struct PortProtocols {
     pub(crate) tls: TlsAcceptor,
-    /// Serves who does not ask for MQTT.
+    /// The handler for clients that send HTTP instead of MQTT, if the port serves those.
     pub(crate) http: Option<ServeHttp>,
 }
 
-/// A connection that has not signed in.
+/// A connection that has not authenticated yet.
 pub(crate) struct PreLoginConnection<S> {
     pub(crate) stream: S,
     pub(crate) client: TlsClient,
-    /// Another node has sent it on, which happens once.
+    /// Whether another node has forwarded the connection. It is never forwarded a second time.
     pub(crate) is_sent_on: bool,
     pub(crate) place: PreLoginSlot,
-    /// The deadline for signing in.
+    /// The deadline for authentication.
     pub(crate) until: Instant,
 }
 
 /// An authenticated device or AWS client.
 enum AuthenticatedClient {
     Device(DeviceLogin),
-    /// A client of AWS's shadows.
+    /// A client of AWS's shadows and jobs.
     Client(aws::AwsClient),
 }
 
@@ -219,10 +219,11 @@ impl<B: SessionBackend> MqttServerState<B> {
         tracing::info!(%device, %peer, reason = %ended, "MQTT device disconnected");
     }
 
-    /// Looks at the CONNECT, which is here; `None`: it was refused, or is none.
+    /// Authenticates the buffered CONNECT. Returns `None` if it was refused, or the packet is not a CONNECT.
     ///
-    /// **Invariant:** a client is refused only by what was registered when it came. This node may have lost the lead without knowing it, and
-    /// the client may have been registered under the next one.
+    /// **Invariant:** a client is refused as unauthorized only after this node has confirmed that it knows every
+    /// registration from before the client connected. This node may have been deposed without knowing it, and the next
+    /// leader may have registered the client.
     async fn sign_in<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut PacketStream<S>,
@@ -274,7 +275,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         }
     }
 
-    /// Whom a CONNECT comes from, by what is registered as far as this node knows.
+    /// Authenticates a CONNECT against the local replica, which may be stale.
     fn look_up(&self, connect: &ConnectPacket, client: &TlsClient) -> Result<AuthenticatedClient, ConnectRefusal> {
         let TlsClient { addr: peer, certificate, .. } = *client;
         let known = LoginContext {
@@ -290,7 +291,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         }
     }
 
-    /// Counts a client that is not let in.
+    /// Counts a refused client.
     pub(crate) fn count(&self, denial: ConnackFailure) {
         let is_unavailable = denial == ConnackFailure::Unavailable;
         self.options.stats.count(if is_unavailable {
@@ -300,7 +301,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         });
     }
 
-    /// A client that had not signed in has to go.
+    /// Counts and reports a failed TLS handshake. `None` means that the connection merely closed, which is ignored.
     pub(crate) fn tls_failed(&self, peer: SocketAddr, failure: Option<TlsFailure>) {
         if let Some(TlsFailure { distrusts, why }) = failure {
             self.options.stats.count(RejectionReason::Tls);
@@ -308,7 +309,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         }
     }
 
-    /// A client asked for a WebSocket that is not served.
+    /// Counts and reports a refused WebSocket upgrade.
     fn websocket_refused(&self, peer: SocketAddr, why: String) {
         tracing::info!(%peer, %why, "WebSocket request refused");
         self.count(ConnackFailure::Unauthorized);
@@ -354,7 +355,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let sender = site.sender(&link);
         let backend = self.backend.serving(&site.gateway().site).unwrap_or_else(|| self.backend.clone());
         let asking = TwinCommandSender { backend, device: device.clone(), link, sender };
-        // Leaves whatever happens from here.
+        // From here on, the guard unregisters the device on every path.
         let entered = SiteDeviceGuard { site, asking };
         if let Some(before) = before {
             before.end(REPLACED);
@@ -381,7 +382,7 @@ impl<B: SessionBackend> MqttServerState<B> {
     }
 }
 
-/// Converts the cluster's refusal of an authenticated device.
+/// Converts the cluster's refusal of an authenticated device into a refusal of its CONNECT.
 fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
     let denial = match refusal {
         Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
@@ -390,7 +391,7 @@ fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
     ConnectRefusal { denial, device: device.to_string(), why: refusal.to_string() }
 }
 
-/// Agrees on TLS. Nothing of it is set up before the client has sent something.
+/// Runs the TLS handshake. No TLS state is allocated until the client has sent its first byte.
 async fn agree(tls: &TlsAcceptor, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     if stream.peek(&mut [0]).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());

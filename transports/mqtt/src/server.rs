@@ -1,4 +1,4 @@
-//! The listener.
+//! The MQTT server's listeners, startup and shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ use crate::site::SiteGateways;
 use crate::slots::{ClientSlots, RejectionReason};
 use crate::unauthenticated::PreLoginLimiter;
 
-/// Serves devices that reached another node, which sent them on. Cheap to clone.
+/// Serves the connections that other nodes forward to this one. Cheap to clone.
 #[derive(Clone)]
 pub struct ForwardedDeviceHandler(Arc<dyn Fn(Box<dyn ByteStream>, TlsClient) + Send + Sync>);
 
@@ -49,7 +49,7 @@ impl ForwardedDeviceHandler {
     }
 }
 
-/// Has devices leave, and resolves when they have.
+/// Disconnects all devices, and returns a future that resolves when their connections have ended.
 type DisconnectDevices = Box<dyn Fn() -> BoxedFuture<()> + Send + Sync>;
 
 /// The MQTT server, which serves devices until it is shut down.
@@ -69,10 +69,10 @@ impl std::fmt::Debug for MqttServer {
 }
 
 impl MqttServer {
-    /// Listens, and serves on the current tokio runtime.
+    /// Binds the listeners, and serves on the current tokio runtime.
     ///
     /// # Errors
-    /// The address where it cannot listen, and why.
+    /// Returns the address that could not be bound, with the cause.
     pub fn start<B: SessionBackend>(options: MqttOptions, backend: Arc<B>) -> Result<Self, (SocketAddr, io::Error)> {
         let (listener, endpoint) = listen_both(&options).map_err(|cause| (options.addr, cause))?;
         let mut listeners = vec![(listener, PortProtocols { tls: Arc::new(options.tls.clone()).into(), http: None })];
@@ -133,7 +133,7 @@ impl MqttServer {
         self.https_addr
     }
 
-    /// Ends all connections and listens no longer. What devices sent and saw no PUBACK for they send again.
+    /// Closes all connections and listeners. Devices resend the messages for which they got no PUBACK.
     pub async fn shutdown(&self) {
         let _late = timeout(LEAVE_TIMEOUT, (self.dismiss)()).await;
         self.stop.cancel();
@@ -165,7 +165,7 @@ fn serve_sent_on<B: SessionBackend>(
         let stop = stop.clone();
         let unauthenticated = unauthenticated.clone();
         let serve = async move {
-            // The other node keeps as many at most that wait for an answer.
+            // The forwarding node has the same limit for connections that await a response.
             let Some(coming) = unauthenticated.come(client.addr.ip()).await else { return door.made_room(client.addr) };
             let place = coming.place().await;
             let until = Instant::now() + CONNECT_TIMEOUT;
@@ -181,7 +181,7 @@ fn serve_sent_on<B: SessionBackend>(
     }))
 }
 
-/// Listens by TCP and UDP on the same port number.
+/// Listens for TCP and UDP on the same port number.
 fn listen_both(options: &MqttOptions) -> io::Result<(TcpListener, Endpoint)> {
     let mut tls = options.tls.clone();
     tls.alpn_protocols = vec![b"mqtt".to_vec()];
@@ -190,7 +190,7 @@ fn listen_both(options: &MqttOptions) -> io::Result<(TcpListener, Endpoint)> {
         let endpoint = device_endpoint(listener.local_addr()?, tls.clone(), &options.reset_key);
         Ok((listener, endpoint.map_err(io::Error::other)?))
     };
-    // A port that the system chooses for one may be taken for the other.
+    // The port that the system chooses for TCP may be in use for UDP.
     let mut attempts_left = if options.addr.port() == 0 { 16 } else { 1 };
     loop {
         attempts_left -= 1;
@@ -203,7 +203,7 @@ fn listen_both(options: &MqttOptions) -> io::Result<(TcpListener, Endpoint)> {
 
 fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A node that restarts finds its port free.
+    // Lets a restarted node bind its port while old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
@@ -228,7 +228,7 @@ impl<B: SessionBackend> AcceptLoop<B> {
             let (stream, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Mostly that there are no more files: connections that end make room.
+                    // Usually the process is out of file descriptors. Closing connections will free some.
                     tracing::warn!(%error, "failed to accept MQTT connection");
                     sleep_until(Instant::now() + Duration::from_millis(100)).await;
                     continue;
@@ -238,7 +238,7 @@ impl<B: SessionBackend> AcceptLoop<B> {
                 self.door.options.stats.count(RejectionReason::Files);
                 continue;
             }
-            // Answers are small, and each is waited for.
+            // Responses are small and the client waits for each, so disable Nagle's algorithm.
             let _ = stream.set_nodelay(true);
             let coming = tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -254,7 +254,7 @@ impl<B: SessionBackend> AcceptLoop<B> {
             self.tasks.spawn(async move {
                 let serve = async {
                     let place = coming.place().await;
-                    // Boxed: those that wait need no room for it.
+                    // Boxed, so that waiting connections do not hold the memory of this large future.
                     Box::pin(door.serve_tcp(&port, stream, peer, place)).await;
                 };
                 tokio::select! {

@@ -1,8 +1,8 @@
-//! A device's session: one task that reads a packet, does what it says, and then reads the next.
+//! A device's session: one task that reads and handles one packet at a time.
 //!
-//! What the device is sent unasked comes in between: method calls, and desired changes (`desired.rs`). The twin keeps up to
-//! where they were delivered, so a device that was away is sent what it lacks, and a subscription outlives the connection and the node: see
-//! `listening.rs`.
+//! Between packets it sends method calls and desired changes (`desired.rs`). The twin stores the last delivered
+//! version, so a device that was offline gets the changes that it missed. The twin also stores the subscriptions, which
+//! therefore outlive the connection and the node (`listening.rs`).
 
 use std::sync::Arc;
 
@@ -29,38 +29,39 @@ use crate::unconfirmed::UnackedPublishes;
 use crate::wire::PacketStream;
 use crate::{azure, plain};
 
-/// A signed-in device.
+/// The session of an authenticated device.
 pub(crate) struct DeviceSession<S, B> {
     pub(crate) wire: PacketStream<S>,
     pub(crate) asking: TwinCommandSender<B>,
     pub(crate) login: DeviceLogin,
     pub(crate) clock: Arc<dyn Clock>,
     heard: Instant,
-    /// Goes on with the session of an earlier connection.
+    /// Whether this connection resumes the session of an earlier one.
     pub(crate) is_resumed: bool,
-    /// Last numbers of this stay that the twin has taken.
+    /// The last sequence numbers of this stay that the twin has accepted: of reports here, and of events and alarms
+    /// below.
     pub(crate) reports: Seq,
     pub(crate) events: Seq,
     pub(crate) alarms: Seq,
     pub(crate) listening: Subscriptions,
     /// The subscriptions stored in the twin, of this and other dialects.
     pub(crate) kept: StoredSubscriptions,
-    /// Up to where the twin says that `desired` was delivered.
+    /// The version of `desired` that the twin records as delivered.
     pub(crate) delivered: Version,
     /// The version of `desired` that the device has, or will have once it has read everything.
     pub(crate) known: Version,
     pub(crate) unconfirmed: UnackedPublishes,
     pub(crate) unheard: Option<UnackedDesiredChange>,
-    /// The device does not want the current state to be sent.
+    /// Set while handling a SUBSCRIBE that asks not to be sent the current `desired`.
     skips_current: bool,
-    /// Whether the cluster keeps the device's will.
+    /// Whether the cluster has stored the device's will.
     pub(crate) has_kept_will: bool,
-    /// Takes the kept will if the cluster refuses to publish or forget it.
+    /// The retry queue for the stored will, in case the cluster refuses to publish or discard it.
     pub(crate) refused_wills: Arc<RefusedWills>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
-    /// `delivered` is up to where the twin says that `desired` was delivered, and `kept` what the device was subscribed to.
+    /// Creates a session from the twin's `delivered` version of `desired` and its stored subscriptions.
     pub(crate) fn new(
         wire: PacketStream<S>,
         asking: TwinCommandSender<B>,
@@ -97,7 +98,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Serves the device until something ends that, and closes the connection.
+    /// Serves the device until the session ends, then closes the connection and handles the will.
     pub(crate) async fn run(mut self) -> DisconnectReason {
         let mut ended = loop {
             if let Err(ended) = self.turn().await {
@@ -108,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.asking.tell_refused(&ended.to_string());
         }
         if self.to_keep() != self.kept {
-            // A client of MQTT 5 has just said that nothing is to be kept.
+            // An MQTT 5 client's DISCONNECT has just set the session expiry interval to 0.
             self.asking.backend.submit(&self.login.device, self.listens(self.to_keep()), 0, ReplyHandle::once(|_| ()));
         }
         // A device that reconnects at once ends this session before its DISCONNECT is read, and so does a failed write.
@@ -143,7 +144,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
         let silent_at = self.heard + self.login.silence_max;
         tokio::select! {
-            // What has come counts, also where a commit took longer than the device may be silent.
+            // Check for received packets before the keep-alive timeout, because a commit may have taken longer than
+            // that timeout.
             biased;
             _ = self.asking.link.ended() => Ok(()),
             () = self.asking.link.woken() => Ok(()),
@@ -186,14 +188,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.asking.tell_refused(&format!("the device may not subscribe to {:?}", &*wanted.filter));
         }
         if std::mem::take(&mut self.skips_current) {
-            // Before the SUBACK, so that every later change is heard.
+            // Read the version before the SUBACK, so that every later change is delivered.
             self.known = self.asking.view().await?.desired_version().map_err(unreadable)?;
         }
         self.keep(self.to_keep()).await?;
         self.wire.suback(packet, &granted).await
     }
 
-    /// The subscriptions that outlive the connection: none of this dialect, if its session ends with the connection.
+    /// The subscriptions to store in the twin. They include this dialect's only if its session outlives the connection.
     fn to_keep(&self) -> StoredSubscriptions {
         let lasts = self.wire.terms().session_seconds > 0;
         self.kept.with(lasts.then_some(self.listening), self.login.dialect)
@@ -203,7 +205,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         TwinCommand::Listens { gateway: self.asking.sender.gateway.clone(), listens }
     }
 
-    /// Has the twin keep what the device listens for, before the SUBACK.
+    /// Stores the subscriptions in the twin if they have changed, and waits for the commit. A SUBACK is sent only
+    /// afterwards.
     pub(crate) async fn keep(&mut self, kept: StoredSubscriptions) -> Result<(), DisconnectReason> {
         if kept != self.kept {
             self.asking.ask(self.listens(kept), 0).await?.map_err(DisconnectReason::NotTaken)?;
@@ -212,7 +215,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         Ok(())
     }
 
-    /// The device listens, or no longer; `false`: there is nothing to hear for it there.
+    /// Subscribes to a filter, or unsubscribes if `qos` is `None`. Returns `false` if the filter is not one of this
+    /// device's.
     fn listen(&mut self, filter: &str, qos: Option<QoS>, current: RetainPolicy) -> bool {
         let wants_desired = match self.login.dialect {
             TopicDialect::Azure if filter == azure::TWIN_ANSWERS => return true,
@@ -221,7 +225,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 self.asking.link.takes_calls(qos.is_some());
                 return true;
             }
-            // None are sent. Many programs ask for them as they start, and do not go on where they are refused.
+            // Cloud-to-device messages are never sent. The subscription is granted because many programs request it at
+            // startup, and stop if it is refused.
             TopicDialect::Azure if azure::is_for_messages(filter, &self.login.device) => return true,
             TopicDialect::Azure => filter == azure::DESIRED,
             TopicDialect::Plain => match plain::own(filter, &self.login.device) {
@@ -256,7 +261,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     }
 
     async fn send_call(&mut self, call: Call) -> Result<(), DisconnectReason> {
-        // The name is a part of a topic: with more in it, another method may be what the device reads.
+        // The method name is part of the topic. With these characters, the device could read it as another method's
+        // name.
         if call.method.contains(['/', '+', '#', '?', '%']) {
             let result = CallResult { twin: call.twin, call: call.call, outcome: CallOutcome::NoSuchMethod };
             self.asking.backend.call_answered(&self.asking.sender.gateway, result);
@@ -270,7 +276,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.send_publish(&topic, payload.into_bytes()).await
     }
 
-    /// Publishes with QoS 0, as answers and calls are sent: they are of use on this connection only.
+    /// Publishes a response or a call. These use QoS 0, because they are only meaningful on this connection.
     pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
         if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
             tracing::info!(device = %self.login.device, topic, "dropping message that exceeds the device's maximum packet size");
@@ -278,7 +284,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         Ok(())
     }
 
-    /// Lets the device in. `had_will`: one of an earlier connection is kept.
+    /// Stores the will, subscriptions and model id, and sends the CONNACK. `had_will` is true if a will of an earlier
+    /// connection is stored.
     pub(crate) async fn begin(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
         self.keep_will(had_will).await?;
         self.keep(self.to_keep()).await?;

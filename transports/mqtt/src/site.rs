@@ -1,7 +1,7 @@
-//! The node as a gateway of a site, for the site's MQTT devices.
+//! The gateway that the node acts as for a site's MQTT devices.
 //!
-//! Its outbox is new each time that the node begins to serve, as that of a gateway whose disk was replaced; each connection of a device
-//! is a stay. What twins know of gateways then holds for these devices as well.
+//! The gateway gets a new outbox id whenever the node starts to serve the site, like a gateway whose disk was replaced.
+//! Each connection of a device is a stay. Twins can therefore treat these devices like those of any gateway.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -27,12 +27,13 @@ use crate::ended::DELETED;
 use crate::limits::{CERTIFICATE_CLIENTS_MAX, UPDATES_BYTES_MAX};
 use crate::link::DeviceMailbox;
 
-/// The name under which a site has its MQTT devices.
+/// The name of the gateway that serves a site's MQTT devices.
 pub const GATEWAY_NAME: &str = "mqtt";
-/// Product key of that gateway's row. Its secret is nobody's, so nobody else has a session in its name.
+/// The product key in that gateway's row. Nobody knows the row's secret, so no real gateway can open a session under
+/// its name.
 pub const PRODUCT_KEY: &str = "mqtt";
 
-/// A client that is no device.
+/// Identifies an AWS client within a site.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClientKey {
     /// SHA-256 of the public key of the client's certificate.
@@ -49,7 +50,7 @@ pub(crate) struct SiteGateway {
     stays: AtomicU64,
     links: Mutex<HashMap<TwinId, Arc<DeviceMailbox>>>,
     clients: Mutex<HashMap<ClientKey, Arc<DeviceMailbox>>>,
-    /// Memory budget for updates that devices have yet to hear, in bytes and shared by all sites.
+    /// Memory budget for queued updates of `desired`, in bytes and shared by all sites.
     room: Arc<Semaphore>,
     closed: CancellationToken,
 }
@@ -71,14 +72,14 @@ impl SiteGateway {
         &self.gateway
     }
 
-    /// Registers a client, as [`Self::enter`] does a device.
+    /// Registers an AWS client's connection, as [`Self::enter`] does for a device.
     pub(crate) fn enter_client(
         &self,
         client: &ClientKey,
         peer: SocketAddr,
     ) -> Result<(Arc<DeviceMailbox>, Option<Arc<DeviceMailbox>>), Refusal> {
         let entered = self.put(&self.clients, client, peer)?;
-        // The id is the client's own choice.
+        // Clients choose their own ids, so one certificate could otherwise take all slots.
         let clients = self.clients.lock();
         let same = || clients.iter().filter(|(key, _)| key.certificate == client.certificate).map(|(_, link)| link);
         if same().count() > CERTIFICATE_CLIENTS_MAX
@@ -90,12 +91,12 @@ impl SiteGateway {
         Ok(entered)
     }
 
-    /// Removes a client, as [`Self::leave`] does a device.
+    /// Unregisters an AWS client's connection, as [`Self::leave`] does for a device.
     pub(crate) fn leave_client(&self, client: &ClientKey, link: &DeviceMailbox) {
         take(&self.clients, client, link);
     }
 
-    /// A connection of a device, which takes the place of an older one. That one is given as well.
+    /// Registers a device's connection. Returns its mailbox, and that of the older connection which it replaces.
     pub(crate) fn enter(
         &self,
         device: &TwinId,
@@ -119,7 +120,7 @@ impl SiteGateway {
         Ok((link, before))
     }
 
-    /// The connection is gone. A newer one of the device stays.
+    /// Unregisters a device's connection, unless a newer one has replaced it.
     pub(crate) fn leave(&self, device: &TwinId, link: &DeviceMailbox) {
         take(&self.links, device, link);
     }
@@ -130,7 +131,7 @@ impl SiteGateway {
         MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
     }
 
-    /// All devices that are connected.
+    /// All connected devices of the site.
     fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
         self.links
             .lock()
@@ -195,7 +196,7 @@ impl Downlink for SiteGateway {
     }
 }
 
-/// Takes a connection out, but not a newer one.
+/// Removes a connection from the map, unless a newer one has replaced it.
 fn take<K: Eq + Hash>(links: &Mutex<HashMap<K, Arc<DeviceMailbox>>>, who: &K, link: &DeviceMailbox) {
     let mut links = links.lock();
     if links.get(who).is_some_and(|current| current.number == link.number) {
@@ -225,12 +226,12 @@ impl<B: SessionBackend> Drop for SiteSession<B> {
 
 type SiteSessionSlot<B> = Arc<tokio::sync::Mutex<Option<SiteSession<B>>>>;
 
-/// The sites that have MQTT devices connected, or had some.
+/// The gateways of the sites whose MQTT clients this node serves or has served.
 pub(crate) struct SiteGateways<B: SessionBackend> {
     backend: Arc<B>,
-    /// The sessions: at most one for each site that there is.
+    /// The gateway sessions, at most one per site.
     by_id: Mutex<HashMap<SiteId, SiteSessionSlot<B>>>,
-    /// See [`SiteGateway`].
+    /// Memory budget for queued updates of `desired`, which every [`SiteGateway`] shares.
     room: Arc<Semaphore>,
 }
 
@@ -239,33 +240,33 @@ impl<B: SessionBackend> SiteGateways<B> {
         Self { backend, by_id: Mutex::default(), room: Arc::new(Semaphore::new(UPDATES_BYTES_MAX)) }
     }
 
-    /// The site's gateway, with a session.
+    /// Returns the site's gateway, and opens a session for it if necessary.
     pub(crate) async fn open(&self, site: &SiteId, listener: SocketAddr) -> Result<Arc<SiteGateway>, Refusal> {
         let opened = self.by_id.lock().entry(site.clone()).or_default().clone();
         let mut opened = opened.lock().await;
         if let Some(session) = opened.as_ref().filter(|session| !session.site.closed.is_cancelled()) {
             return Ok(session.site.clone());
         }
-        // Before the next one begins.
+        // Close the old session before the next one opens.
         *opened = None;
         let session = self.begin(site, listener).await?;
         Ok(opened.insert(session).site.clone())
     }
 
-    /// All devices that are connected.
+    /// All connected devices of all sites.
     pub(crate) fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
         let of_site = |opened: &SiteSessionSlot<B>| {
-            // One that is just being opened has none.
+            // A locked session is being opened, and has no devices yet.
             let opened = opened.try_lock().ok()?;
             Some(opened.as_ref()?.site.connected())
         };
         self.by_id.lock().values().filter_map(of_site).flatten().collect()
     }
 
-    /// Ends all connections of devices, with this reason.
+    /// Closes the connections of all devices and AWS clients, with this reason.
     pub(crate) fn close(&self, why: &str) {
         for opened in self.by_id.lock().values() {
-            // One that is just being opened has no devices.
+            // A locked session is being opened, and has no devices yet.
             if let Ok(Some(session)) = opened.try_lock().as_deref() {
                 session.site.close("stopping", why);
             }

@@ -1,4 +1,4 @@
-//! Clients that are connected, and those that were not let in.
+//! The limit on connected clients, and the counters of connected and refused clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,20 +9,20 @@ use tokio::time::Instant;
 
 use crate::limits::TOLD_EVERY;
 
-/// Why a client was not let in.
+/// Why a client was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionReason {
     /// The limit of connected clients is reached.
     Full,
-    /// The process has so many files open that the last are kept for others.
+    /// The process is near its limit of open files, and the remaining ones are reserved for other uses.
     Files,
-    /// The client was evicted while signing in, because too many others were too.
+    /// The client was dropped before it authenticated, because there were too many unauthenticated connections.
     Crowded,
-    /// TLS did not come to be: it distrusts the node, or its certificate is odd.
+    /// The TLS handshake failed, for example because the client distrusts the node or has an invalid certificate.
     Tls,
     /// The client did not prove that it is a registered device.
     Credentials,
-    /// No node serves devices now, or it is too busy.
+    /// No node serves devices now, or that node is too busy.
     Unavailable,
 }
 
@@ -43,7 +43,8 @@ impl RejectionReason {
         }
     }
 
-    /// Advice for the log, on what no client can mend. Refused credentials and failures of TLS are in the audit log.
+    /// The warning to log for problems that only the operator can fix. Refused credentials and TLS failures go to the
+    /// audit log instead.
     fn advice(self) -> Option<&'static str> {
         match self {
             Self::Full => Some("refusing MQTT clients: connection limit reached"),
@@ -71,12 +72,12 @@ struct RejectedConnections {
 }
 
 impl MqttStats {
-    /// Clients that are connected now, and have signed in. A standby counts those that it sends on.
+    /// The number of authenticated clients that are connected now. A standby counts those that it forwards.
     pub fn connected(&self) -> u64 {
         self.connected.load(Ordering::Relaxed)
     }
 
-    /// Clients that were not let in for this reason.
+    /// The number of clients that were refused for this reason.
     pub fn not_let_in(&self, why: RejectionReason) -> u64 {
         self.not_let_in[why as usize].total.load(Ordering::Relaxed)
     }
@@ -87,7 +88,7 @@ impl MqttStats {
         }
     }
 
-    /// Gives how many there were since the log had them, if they are due there again.
+    /// Counts a rejection. If a log line is due, returns the number of rejections since the last one.
     fn count_and_tell(&self, why: RejectionReason) -> Option<u64> {
         let count = &self.not_let_in[why as usize];
         let total = count.total.fetch_add(1, Ordering::Relaxed) + 1;
@@ -102,7 +103,7 @@ impl MqttStats {
     }
 }
 
-/// Places for clients that have signed in.
+/// The slots that limit the number of authenticated clients.
 pub(crate) struct ClientSlots {
     free: Semaphore,
     max: usize,
@@ -126,7 +127,7 @@ impl ClientSlots {
         Self { free: Semaphore::new(max), max, stats }
     }
 
-    /// `None`: there is none, which is counted.
+    /// Takes a slot. If none is free, counts a rejection and returns `None`.
     pub(crate) fn take(&self) -> Option<ClientSlot<'_>> {
         let Ok(permit) = self.free.try_acquire() else {
             self.stats.count(RejectionReason::Full);
@@ -136,9 +137,9 @@ impl ClientSlots {
         Some(ClientSlot { _permit: permit, stats: &self.stats })
     }
 
-    /// Resolves when all have left.
+    /// Waits until all slots are free.
     pub(crate) async fn all_free(&self) {
-        // Never closed.
+        // The semaphore is never closed.
         let _ = self.free.acquire_many(self.max as u32).await;
     }
 }

@@ -1,6 +1,6 @@
-//! The texts in topics, user names and tokens.
+//! Parses the URL-encoded fields in topics, user names and tokens.
 
-/// Undoes URL encoding; `None`: it is none, or no text.
+/// Decodes percent-encoding; `None` if an escape is malformed or the result is not UTF-8.
 pub(crate) fn url_decoded(text: &str) -> Option<String> {
     let mut bytes = text.bytes();
     let mut decoded = Vec::with_capacity(text.len());
@@ -17,7 +17,7 @@ fn hex(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).map(|value| value as u8)
 }
 
-/// The value of `name` in `a=1&b=2`, as it stands there.
+/// The value of `name` in `a=1&b=2`, not yet decoded.
 pub(crate) fn field<'a>(fields: &'a str, name: &str) -> Option<&'a str> {
     fields.split('&').find_map(|pair| pair.split_once('=').filter(|(key, _)| *key == name)).map(|(_, value)| value)
 }

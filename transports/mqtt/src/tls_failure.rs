@@ -1,17 +1,18 @@
-//! Why TLS with a device did not come to be, for the operator: the device's own log is in the field.
+//! Explains a failed TLS handshake to the operator, who usually cannot reach the device's own log.
 
 use std::io;
 
 /// A failed TLS handshake: who refused whom, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TlsFailure {
-    /// The device refused the node's certificate. Otherwise the node refused what the device said or showed.
+    /// True if the device sent a TLS alert, which usually means that it refused the node's certificate. Otherwise the
+    /// node refused the device's handshake or certificate.
     pub(crate) distrusts: bool,
     pub(crate) why: String,
 }
 
 impl TlsFailure {
-    /// `None`: the connection ended, which says nothing of TLS.
+    /// Returns `None` for an error that is not from TLS, such as a closed connection.
     pub(crate) fn of(error: &io::Error) -> Option<Self> {
         let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
         let distrusts = matches!(error, rustls::Error::AlertReceived(_));

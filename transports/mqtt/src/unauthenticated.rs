@@ -1,13 +1,14 @@
-//! Connections that have not signed in.
+//! Limits the number of unauthenticated connections.
 //!
-//! **Invariant:** at most so many are kept; past it the oldest of the source that has most of them goes for the next one. So one host that opens
-//! connections and says nothing keeps no device elsewhere from getting in.
+//! **Invariant:** the number of slots is fixed. When all are taken, a new connection evicts the oldest connection of
+//! the source that has the most. So a host that opens idle connections cannot lock out devices at other addresses.
 //!
-//! Each has [`SIGN_IN_MIN`] before it may have to go, in which the next ones wait in a line. A fleet that comes at once, when its node was started
-//! again, is then let in in turn. If each new one took the place of an older at once, those would go that are nearest to their end, and come
-//! again.
+//! A connection is safe from eviction for [`SIGN_IN_MIN`], while newer ones wait in a queue. A fleet that reconnects at
+//! once after a node's restart is therefore admitted in order. Immediate eviction would hit the connections that are
+//! closest to finishing their login, and they would only connect again.
 //!
-//! A source with more than an eighth of the places is a crowd. For others its oldest goes at once, and they do not wait in a line that it fills.
+//! A source that holds more than an eighth of the slots is a *crowd*. A connection from a source with less than that
+//! share skips the queue, and evicts the crowd's oldest connection at once.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -22,7 +23,7 @@ use twin_transports::source::source;
 
 use crate::limits::SIGN_IN_MIN;
 
-/// A source may have one part in this many of the slots, and of the queue, before it counts as a crowd.
+/// A source's fair share is `1 / SHARE` of the slots and of the queue. A source with more slots counts as a crowd.
 const SHARE: usize = 8;
 
 /// Limits the connections that have not logged in yet. Cheap to clone.
@@ -38,7 +39,7 @@ struct PreLoginLimiterInner {
     left: Notify,
     /// Notified when the queue has room again.
     moved: Notify,
-    /// Held by the first in the queue; the others wait for it in their order.
+    /// Held by the connection at the head of the queue. The others wait for this lock in FIFO order.
     first: tokio::sync::Mutex<()>,
 }
 
@@ -96,7 +97,8 @@ impl PreLoginTable {
         Some(gone)
     }
 
-    /// The oldest of the source that has most; of several such sources, of all of them.
+    /// The next connection to evict, and the time until which it is protected: the oldest among the sources with the
+    /// most connections.
     fn next_to_go(&self) -> Option<(u64, Instant)> {
         let most = self.by_source.most();
         let next = self.by_age.iter().find(|(_, connection)| self.by_source.of(connection.source) == most);
@@ -104,7 +106,7 @@ impl PreLoginTable {
     }
 }
 
-/// A place, until dropped.
+/// A slot for an unauthenticated connection, freed when dropped.
 #[derive(Debug)]
 pub(crate) struct PreLoginSlot {
     number: u64,
@@ -112,7 +114,7 @@ pub(crate) struct PreLoginSlot {
     evicted: CancellationToken,
 }
 
-/// A new connection that may stay.
+/// A new connection that was not refused.
 #[derive(Debug)]
 pub(crate) enum PreLoginAdmission {
     /// The connection got a slot.
@@ -129,7 +131,7 @@ pub(crate) struct PreLoginQueueTicket {
 }
 
 impl PreLoginAdmission {
-    /// Resolves as soon as there is room, or another connection has had its time.
+    /// Waits for a slot: until one is free, or another connection may be evicted.
     pub(crate) async fn place(self) -> PreLoginSlot {
         let waiting = match self {
             Self::In(place) => return place,
@@ -139,7 +141,7 @@ impl PreLoginAdmission {
         let _first = all.0.first.lock().await;
         loop {
             let mut left = pin!(all.0.left.notified());
-            // Before the look: who leaves after it wakes this up.
+            // Register before the check, so that a slot that is freed after it wakes this task.
             left.as_mut().enable();
             let until = match all.enter(&mut all.0.kept.lock(), waiting.source) {
                 Ok(place) => return place,
@@ -175,13 +177,14 @@ impl PreLoginLimiter {
         }))
     }
 
-    /// Half of the places are taken.
+    /// Whether more than half of the slots are taken.
     pub(crate) fn is_crowded(&self) -> bool {
         self.0.kept.lock().by_age.len() > self.0.max / 2
     }
 
-    /// Sees to a new connection, which waits for room in the line if it must. `None`: it has to go, as the line is full and its source has more
-    /// than its share of it.
+    /// Gives a new connection a slot or a place in the queue, and waits while the queue is full.
+    ///
+    /// Returns `None`, which refuses the connection, if the queue is full and its source has more than its share of it.
     pub(crate) async fn come(&self, from: IpAddr) -> Option<PreLoginAdmission> {
         let source = source(from);
         loop {
@@ -206,13 +209,13 @@ impl PreLoginLimiter {
         }
     }
 
-    /// Does some source hold more than its share, and this one less?
+    /// Whether some source holds more than its share of the slots, and `source` less.
     fn is_beside_a_crowd(&self, kept: &PreLoginTable, source: IpAddr) -> bool {
         let share = self.0.max / SHARE;
         kept.by_source.most() > share && kept.by_source.of(source) < share
     }
 
-    /// Takes a slot, or says when the next connection may have to give one up.
+    /// Takes a slot, evicting a connection if necessary. If none may be evicted yet, returns the time at which one may.
     fn enter(&self, kept: &mut PreLoginTable, source: IpAddr) -> Result<PreLoginSlot, Instant> {
         let now = Instant::now();
         if kept.by_age.len() >= self.0.max
@@ -235,7 +238,7 @@ impl PreLoginLimiter {
 }
 
 impl PreLoginSlot {
-    /// Resolves when the connection has to go.
+    /// Resolves when the connection is evicted.
     pub(crate) async fn evicted(&self) {
         self.evicted.cancelled().await;
     }
@@ -274,7 +277,8 @@ mod tests {
             let before = Instant::now();
             crowd.push(enter(&all, ip(2)).await);
             let waited = before.elapsed();
-            // The first three find room, and the fourth waits for the first, which is as old as the two behind it.
+            // The first three get free slots. The fourth waits until the first may be evicted, and by then so may the
+            // second and third.
             assert_eq!(waited, if crowd.len() == 4 { SIGN_IN_MIN } else { Duration::ZERO });
         }
         let gone: Vec<bool> = crowd.iter().map(|place| place.evicted.is_cancelled()).collect();
@@ -289,13 +293,13 @@ mod tests {
     async fn a_fleet_that_comes_at_once_is_let_in_in_turn_and_nobody_has_to_come_twice() {
         let (all, mut fleet, begun) = (PreLoginLimiter::new(8, 32), JoinSet::new(), Instant::now());
         for device in 0..200 {
-            // Where the line is full the next ones wait before it.
+            // This waits while the queue is full.
             let coming = all.come(ip(device)).await.unwrap();
             fleet.spawn(async move {
                 let place = coming.place().await;
                 tokio::select! {
                     () = place.evicted() => false,
-                    // Signing in.
+                    // Simulates the login.
                     () = sleep_until(Instant::now() + SIGN_IN_MIN / 2) => true,
                 }
             });

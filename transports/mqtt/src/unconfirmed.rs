@@ -1,6 +1,7 @@
-//! Desired changes that were sent with QoS 1, until the device has confirmed them.
+//! Tracks the desired changes that were sent with QoS 1 until the device acknowledges them.
 //!
-//! A device may confirm a change late, as one that does so after its callback, or never. Newer ones are sent beside it.
+//! A device may acknowledge a change late, for example after its callback returns, or never. Newer changes are sent
+//! meanwhile.
 
 use std::collections::VecDeque;
 
@@ -13,7 +14,8 @@ use crate::login::TopicDialect;
 #[derive(Debug)]
 struct UnackedPublish {
     packet: Pid,
-    /// The version of `desired` with this publish, and with those behind it that are confirmed.
+    /// The version of `desired` that this publish delivers, together with the acknowledged publishes that directly
+    /// follow it.
     version: Version,
 }
 
@@ -25,12 +27,12 @@ pub(crate) struct UnackedPublishes {
 }
 
 impl UnackedPublishes {
-    /// May another one be sent to a client that takes so many?
+    /// Whether another publish may be sent to a client with this Receive Maximum.
     pub(crate) fn has_room(&self, receive_max: u16) -> bool {
         self.sent.len() < receive_max.min(UNCONFIRMED_MAX).into()
     }
 
-    /// Adds a change, and gives the number of its packet, which none of the others has.
+    /// Adds a change, and returns an unused packet id for it.
     pub(crate) fn add(&mut self, version: Version) -> Pid {
         self.last += 1;
         while self.sent.iter().any(|sent| sent.packet == self.last) {
@@ -40,15 +42,15 @@ impl UnackedPublishes {
         self.last
     }
 
-    /// Forgets the change that was added last, which was not sent.
+    /// Removes the last added change, because it was not sent.
     pub(crate) fn take_back(&mut self) {
         self.sent.pop_back();
     }
 
-    /// The device has confirmed a packet. Gives up to where it has `desired` with it, if that is further than before.
+    /// Handles a PUBACK. Returns the version of `desired` that now counts as delivered, if that has advanced.
     ///
-    /// Over Azure's topics a change is a patch, and counts once all before it are confirmed. Over ours it is the whole section, and takes the
-    /// place of all before it.
+    /// In Azure's dialect a change is a patch, and counts only once all earlier ones are acknowledged. In the plain
+    /// dialect it is the whole section, and supersedes all earlier ones.
     pub(crate) fn confirmed(&mut self, packet: Pid, dialect: TopicDialect) -> Option<Version> {
         let at = self.sent.iter().position(|sent| sent.packet == packet)?;
         let UnackedPublish { version, .. } = self.sent.remove(at)?;

@@ -1,7 +1,8 @@
-//! Updates of `desired`, as they were made, until a connected device has heard them.
+//! Queues the individual updates of `desired` until they are sent to a connected device.
 //!
-//! A device of Azure's hears merge patches. A twin remembers some removals for it, and beyond those it can only show what stands now, which
-//! does not say what is gone. The updates themselves do. Where some are missing here, the device hears what the twin remembers.
+//! An Azure device receives merge patches, which must name every removed property. A twin remembers only a limited
+//! number of removals; beyond those it can only provide its current state, which does not show what was removed. The
+//! queued updates do show that. If an update is missing from the queue, the device gets the twin's delta instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ struct DesiredUpdate {
 pub(crate) struct DesiredUpdateQueue(VecDeque<DesiredUpdate>);
 
 impl DesiredUpdateQueue {
-    /// Keeps an update. Where there is no room, what is kept is of no use any more.
+    /// Queues an update. If the queue or the memory budget is full, clears the queue instead, which is useless with a
+    /// gap.
     pub(crate) fn add(&mut self, version: Version, ops: &[Op], room: &Arc<Semaphore>) {
         let bytes = u32::try_from(ops.iter().map(weight).sum::<usize>()).unwrap_or(u32::MAX);
         match room.clone().try_acquire_many_owned(bytes) {
@@ -59,7 +61,7 @@ impl DesiredUpdateQueue {
 
 /// Approximate bytes that an operation takes in memory.
 fn weight(op: &Op) -> usize {
-    /// Bytes of a key besides its text, and of the path besides its keys.
+    /// Overhead in bytes of each key, and of the path itself.
     const KEY_BYTES: usize = 32;
     let value = match op {
         Op::Set { value, .. } | Op::Replace { value, .. } => value.heap_bytes(),
@@ -106,7 +108,7 @@ mod tests {
         let small = || Value::Object([("a".into(), 1.into())].into());
         let value = Value::Object((0..500).map(|number| (number.to_string().into(), small())).collect());
         updates.add(Version::new(1), &[Op::Replace { path: Path::root(), value }], &room);
-        // Each of the small objects has a node of its own, with room for 11 members.
+        // Each small object allocates its own B-tree node, with capacity for 11 members.
         let taken = 1_000_000 - room.available_permits();
         assert!(taken > 500 * 11 * size_of::<(Box<str>, Value)>(), "{taken}");
     }

@@ -1,4 +1,4 @@
-//! Packets as MQTT 3.1 and 3.1.1 write them.
+//! Encodes and decodes the packets of MQTT 3.1 and 3.1.1.
 
 use mqtt_proto::v3::{
     Connack, Connect as Connect3, ConnectReturnCode, Header, Packet as Written, PacketType, Publish as Publish3,
@@ -12,7 +12,7 @@ use crate::packet::{
     SubscriptionRequest,
 };
 
-/// The SUBACK code for a filter with nothing to subscribe to.
+/// The SUBACK return code for a refused filter.
 const SUBACK_FAILURE: u8 = 0x80;
 
 impl From<Publish3> for PublishPacket {
@@ -21,13 +21,13 @@ impl From<Publish3> for PublishPacket {
     }
 }
 
-/// A message of which the beginning is here.
+/// Decodes a PUBLISH from its first bytes, which must include the topic and packet id.
 pub(crate) fn publish_head(first: u8, body: &[u8]) -> Result<PublishPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     Ok(Publish3::decode(body, &mut 0, header)?.into())
 }
 
-/// A CONNECT, and what it says about the connection.
+/// Decodes a CONNECT and the connection's parameters.
 pub(crate) fn connect(body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect3::decode(body, at)?;
@@ -100,7 +100,7 @@ pub(crate) fn puback(packet: Pid) -> Result<VarBytes, Error> {
     Written::Puback(packet).encode()
 }
 
-/// Encodes a SUBACK by hand: mqtt-proto 0.4.0 writes a failure as 3, which is no code.
+/// Encodes a SUBACK by hand, because mqtt-proto 0.4.0 encodes a failure as 3, which is not a valid return code.
 pub(crate) fn suback(packet: Pid, granted: &[Option<QoS>]) -> Vec<u8> {
     let mut suback = vec![0x90, 2 + granted.len() as u8];
     suback.extend(packet.value().to_be_bytes());

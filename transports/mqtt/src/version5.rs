@@ -1,6 +1,6 @@
-//! Packets as MQTT 5 writes them.
+//! Encodes and decodes the packets of MQTT 5.
 //!
-//! Topic aliases are not offered, and a client that uses one has broken the protocol.
+//! Topic aliases are not offered, so using one is a protocol violation.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::packet::{
 };
 use crate::version3::all_of;
 
-/// A CONNECT, and what it says about the connection.
+/// Decodes a CONNECT and the connection's parameters.
 pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect5::decode(body, at, Header::new_with(first, body.len() as u32, 0)?)?;
@@ -36,7 +36,7 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
         session_seconds: asked.session_expiry_interval.unwrap_or_default(),
         packet_bytes_max: asked.max_packet_size.map_or(usize::MAX, |bytes| bytes as usize),
         receive_max: asked.receive_max.unwrap_or(u16::MAX),
-        // Unless it says no.
+        // Request Problem Information defaults to true.
         wants_reasons: asked.request_problem_info != Some(false),
         wants_exchange: asked.auth_method.is_some(),
         wants_id: connect.client_id.is_empty(),
@@ -54,7 +54,7 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
     Ok((connect, terms))
 }
 
-/// Decodes any packet but a CONNECT. A DISCONNECT may change what becomes of the session.
+/// Decodes any packet but a CONNECT. A DISCONNECT may change the session expiry interval in `terms`.
 pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;
@@ -86,7 +86,7 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -
             let Unsubscribe { pid, topics, .. } = Unsubscribe::decode(body, at, header)?;
             ClientPacket::Unsubscribe { packet: pid, filters: topics }
         }
-        // Whatever the client made of the message, it has it.
+        // The reason code is ignored: the client has received the message in any case.
         PacketType::Puback => ClientPacket::Puback(Puback::decode(body, at, header)?.pid),
         PacketType::Pingreq => ClientPacket::Pingreq,
         PacketType::Disconnect => {
@@ -98,7 +98,7 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -
                 ));
             }
             terms.session_seconds = asked.unwrap_or(terms.session_seconds);
-            // With any other code something is wrong.
+            // Any other reason code is an abnormal disconnect, which publishes the will.
             let is_normal = reason_code == DisconnectReasonCode::NormalDisconnect;
             if is_normal { ClientPacket::Disconnect } else { ClientPacket::DisconnectWithWill }
         }
@@ -108,7 +108,8 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -
     Ok(packet)
 }
 
-/// Lets a client in. `name` is its id where it has none, and `packet_bytes_max` the largest packet that it may send.
+/// Encodes a successful CONNACK. `name` is assigned as the client id if the client sent none, and `packet_bytes_max` is
+/// the largest packet that it may send.
 pub(crate) fn connack(
     terms: &ConnectionParameters,
     state: SessionState,
@@ -118,7 +119,7 @@ pub(crate) fn connack(
     let keep_alive_max = KEEP_ALIVE_MAX.as_secs() as u16;
     let has_keep_alive = (1..=keep_alive_max).contains(&terms.keep_alive_seconds);
     let properties = ConnackProperties {
-        // Absent: as the client asked.
+        // Omitted if the client gets the interval that it requested.
         session_expiry_interval: Some(state.kept_seconds)
             .filter(|kept| terms.session_seconds > 0 && terms.session_seconds != *kept),
         max_qos: Some(QoS::Level1),
@@ -133,7 +134,8 @@ pub(crate) fn connack(
     Written::from(Connack { session_present: state.is_resumed, reason_code, properties }).encode()
 }
 
-/// Says no more than the code: who has not signed in learns nothing about devices and their keys.
+/// Encodes a refusing CONNACK. It has no reason string, so that an unauthenticated client learns nothing about devices
+/// and their keys.
 pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     let code = match denial {
         ConnackFailure::Version => ConnectReasonCode::UnsupportedProtocolVersion,
@@ -149,7 +151,7 @@ pub(crate) fn publish(qos_pid: QosPid, retain: bool, topic: TopicName, payload: 
     Written::from(Publish5 { retain, ..Publish5::new(qos_pid, topic, payload.into()) }).encode()
 }
 
-/// `refusal`: why the message changed nothing.
+/// Encodes a PUBACK, with an error code if the message was refused.
 pub(crate) fn puback(terms: &ConnectionParameters, packet: Pid, refusal: Option<&Refusal>) -> Result<VarBytes, Error> {
     let Some(refusal) = refusal else { return Written::from(Puback::new_success(packet)).encode() };
     let reason_code = match refusal {
@@ -194,7 +196,8 @@ pub(crate) fn unsuback(packet: Pid, filters: usize) -> Result<VarBytes, Error> {
     Written::from(Unsuback::new(packet, vec![UnsubscribeReasonCode::Success; filters])).encode()
 }
 
-/// The last packet before the connection is closed; `None`: the client is gone, or ended it.
+/// Encodes the DISCONNECT to send before closing. Returns `None` if the connection is lost, the client has
+/// disconnected, or the packet exceeds its maximum size.
 pub(crate) fn disconnect(terms: &ConnectionParameters, ended: &DisconnectReason) -> Option<VarBytes> {
     let reason_code = match ended {
         DisconnectReason::Lost | DisconnectReason::Left => return None,
@@ -224,7 +227,7 @@ pub(crate) fn disconnect(terms: &ConnectionParameters, ended: &DisconnectReason)
 }
 
 fn reason(why: &impl ToString) -> Arc<str> {
-    // No control characters: a client may refuse a packet that has some.
+    // Remove control characters, because a client may refuse a packet that contains them.
     why.to_string().chars().filter(|char| !char.is_control()).take(REASON_CHARS_MAX).collect::<String>().into()
 }
 

@@ -1,6 +1,6 @@
-//! A device's last will: what is published for it when its connection ends without its leave.
+//! A device's will: the message that is published for it when its connection ends without a normal DISCONNECT.
 //!
-//! The cluster keeps it as well, for when the node is gone with the device: see `kept_wills.rs`.
+//! The cluster also stores the will, in case the node fails together with the device: see `kept_wills.rs`.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::packet::MqttWill;
 use crate::plain::{self, PlainMessageKind};
 use crate::session::DeviceSession;
 
-/// A will in terms of the device's twin.
+/// Converts a will into a report, event or alarm for the device's twin.
 pub(crate) fn last_message(
     topic: &str,
     payload: &[u8],
@@ -58,7 +58,8 @@ pub(crate) fn last_message(
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
-    /// Has the cluster keep the device's will, which then outlives this node. `had_will`: one of an earlier connection is kept.
+    /// Stores the device's will in the cluster, so that it outlives this node. `had_will` is true if a will of an
+    /// earlier connection is stored, which is then replaced or deleted.
     pub(crate) async fn keep_will(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
         let Some(attachment) = self.asking.link.attachment() else { return Ok(()) };
         let kept = self.login.will.as_ref().map(|MqttWill { topic, payload, .. }| {
@@ -75,7 +76,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         change_will(&self.asking, change).await.map_err(DisconnectReason::NotTaken)
     }
 
-    /// The device has left in good order.
+    /// Deletes the stored will without publishing it, as after a normal DISCONNECT.
     pub(crate) async fn forget_will(&mut self) {
         if std::mem::take(&mut self.has_kept_will)
             && let Some(attachment) = self.asking.link.attachment()
@@ -87,20 +88,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Publishes the device's will, if it has one, as if the device did.
+    /// Publishes the device's will, if it has one, as a message from the device.
     pub(crate) async fn publish_will(&mut self, ended: &DisconnectReason) {
-        // Of its own accord the node ends connections of devices that have not gone, as when it stops. Their wills are kept for the next active node.
+        // The node also closes connections of healthy devices, for example when it stops. Their wills stay stored for
+        // the next leader.
         let is_replaced = matches!(ended, DisconnectReason::Closed(why) if why == REPLACED);
         if matches!(ended, DisconnectReason::Closed(_)) && !is_replaced && !ended.is_login_ended() {
             return;
         }
         let Some(MqttWill { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
-        // How the device is, its newer connection says. The twin may not know of that one yet, and would take the will for the latest word.
+        // Only the newer connection may set the device's state. The twin may not know that connection yet, and would
+        // take a report or alarm from the will as the latest state.
         let is_event = matches!(plain::said(&topic, &self.login.device), Some(PlainMessageKind::Event(_)));
         if is_replaced && !is_event {
             return;
         }
-        // The connection is over, which is no reason to wait for no answer.
+        // Use a new mailbox: the old one may be closed, which would cancel the wait for the twin's response.
         let link = DeviceMailbox::new(self.asking.link.number, self.asking.link.peer);
         if let Some(attachment) = self.asking.link.attachment() {
             link.attached_as(attachment);
@@ -108,7 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.asking.link = Arc::new(link);
         if !is_replaced && self.has_kept_will {
             match publish_kept(&self.asking, &topic, &payload, self.clock.wall()).await {
-                // A newer connection has the device.
+                // A newer connection has attached the device. An event is still published, below.
                 Err(Refusal::Superseded) if is_event => {}
                 Ok(()) | Err(Refusal::Superseded) => return,
                 Err(refusal) => {
@@ -128,7 +131,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Leaves the kept will to `kept_wills.rs`, if the refusal may pass: a full disk outlasts a session's patience.
+    /// Hands the stored will to `kept_wills.rs` if the refusal is temporary. A full disk can last longer than the
+    /// session retries.
     fn leave_for_later(&self, refusal: &Refusal, outcome: WillOutcome) {
         if let Some(attachment) = self.asking.link.attachment().filter(|_| retry_after(refusal).is_some()) {
             self.refused_wills.add(self.login.device.clone(), attachment, outcome);
@@ -172,7 +176,7 @@ mod tests {
     use crate::ended::{DISABLED, STOPPING, TOKEN_ENDED};
     use crate::scripted::session;
 
-    /// How many messages a will for this topic becomes where the node ends the connection for this reason.
+    /// Counts the commands that a will for this topic causes when the node closes the connection for this reason.
     async fn published(topic: &str, why: &str) -> usize {
         published_after(&[], topic, why).await
     }
@@ -203,7 +207,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_disconnect_that_is_unread_when_the_device_reconnects_discards_the_will() {
-        // More than one read takes.
+        // More bytes than a single read returns.
         let pings = [0xC0_u8, 0].repeat(1500);
         assert_eq!(published_after(&pings, "twins/lamp/events/gone", REPLACED).await, 1);
         let unread = [pings, vec![0xE0, 0]].concat();

@@ -1,4 +1,4 @@
-//! A connection, packet by packet.
+//! Reads and writes MQTT packets on a connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ pub(crate) struct PacketStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
-    /// Wraps the stream of a client that has not signed in: its packets must be small.
+    /// Wraps the stream of an unauthenticated client, whose packets must be small.
     pub(crate) fn new(stream: S) -> Self {
         Self { stream, packets: PacketDecoder::new(PACKET_BYTES_MAX_UNAUTHENTICATED) }
     }
 
-    /// Waits until the client's first packet is here, and leaves it.
+    /// Waits until the client's first packet is complete, without consuming it.
     pub(crate) async fn begun(&mut self) -> Result<(), DisconnectReason> {
         while !self.packets.is_whole()? {
             self.fill().await?;
@@ -43,33 +43,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.packets.untaken()
     }
 
-    /// The next packet, if all of it is here, which stays.
+    /// Returns the next packet without consuming it, if it is complete.
     pub(crate) fn peek(&self) -> Option<ClientPacket> {
         self.packets.peek()
     }
 
-    /// The stream below.
+    /// The underlying stream.
     pub(crate) fn stream(&mut self) -> &mut S {
         &mut self.stream
     }
 
-    /// Raises the packet limit to that of a client that has signed in.
+    /// Raises the packet size limit to that of an authenticated client.
     pub(crate) fn signed_in(&mut self) {
         self.packets.set_max(PACKET_BYTES_MAX);
     }
 
-    /// Also allows large messages, as devices send them, where there is room for them.
+    /// Raises the packet size limit to that of a device's messages. Large packets draw on the given memory budget.
     pub(crate) fn takes_messages(&mut self, room: Arc<Semaphore>) {
         self.packets.set_max(MESSAGE_PACKET_BYTES_MAX);
         self.packets.set_room(room);
     }
 
-    /// The next packet, if all of it is here.
+    /// Consumes and returns the next packet, if it is complete.
     pub(crate) fn take(&mut self) -> Result<Option<ClientPacket>, FrameError> {
         self.packets.take()
     }
 
-    /// Reads on.
+    /// Reads more bytes from the stream.
     pub(crate) async fn fill(&mut self) -> Result<(), DisconnectReason> {
         match self.packets.fill(&mut self.stream).await {
             Ok(true) => Ok(()),
@@ -87,7 +87,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
                 Ok(Some(_)) => continue,
                 Ok(None) => {}
             }
-            // Renews the task's budget, without which a read is pending although bytes are there.
+            // Renews tokio's cooperative scheduling budget, without which a read can be pending although bytes have
+            // arrived.
             yield_now().await;
             let before = self.untaken().len();
             let has_read = tokio::select! {
@@ -103,7 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         false
     }
 
-    /// How the client wants to be spoken to.
+    /// The connection's parameters, from the client's CONNECT.
     pub(crate) fn terms(&self) -> &ConnectionParameters {
         self.packets.terms()
     }
@@ -112,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.terms().version == MqttVersion::Five
     }
 
-    /// Lets the client in. `name` is its id if it has none.
+    /// Sends a successful CONNACK. `name` is assigned as the client id if an MQTT 5 client sent none.
     pub(crate) async fn let_in(&mut self, state: SessionState, name: &str) -> Result<(), DisconnectReason> {
         let connack = match self.terms().version {
             MqttVersion::Three => version3::connack(state.is_resumed),
@@ -121,16 +122,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.send(connack).await
     }
 
-    /// Says why it is not let in, and closes.
+    /// Sends a refusing CONNACK, and closes the connection.
     pub(crate) async fn deny(&mut self, denial: ConnackFailure) {
         let connack = if self.is_version5() { version5::denied(denial) } else { version3::denied(denial) };
-        // The client may be gone already.
+        // The client may already have disconnected.
         if self.send(connack).await.is_ok() {
             self.close().await;
         }
     }
 
-    /// `false`: the message is larger than the client takes, and was not sent.
+    /// Sends a PUBLISH. Returns `false`, and sends nothing, if it exceeds the client's maximum packet size.
     pub(crate) async fn publish(
         &mut self,
         qos_pid: QosPid,
@@ -147,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.write(publish.as_ref()).await.map(|()| true)
     }
 
-    /// The message was taken, or refused for good.
+    /// Sends the PUBACK for a message that was committed or permanently refused.
     pub(crate) async fn puback(&mut self, packet: Pid, refusal: Option<&Refusal>) -> Result<(), DisconnectReason> {
         let puback = match self.terms().version {
             MqttVersion::Three => version3::puback(packet),
@@ -183,7 +184,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.write(&[0xD0, 0]).await
     }
 
-    /// Says why, if the client's version has words for it, and closes.
+    /// Closes the connection. An MQTT 5 client is first sent a DISCONNECT with the reason.
     pub(crate) async fn end(&mut self, why: &DisconnectReason) {
         if self.is_version5()
             && let Some(disconnect) = version5::disconnect(self.terms(), why)
@@ -193,7 +194,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.close().await;
     }
 
-    /// A client that no longer reads is not waited for.
+    /// Shuts the stream down, with a short timeout in case the client has stopped reading.
     pub(crate) async fn close(&mut self) {
         let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
     }
@@ -210,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.write(packet.as_ref()).await
     }
 
-    /// Takes [`ANSWER_TIMEOUT`] at most.
+    /// Writes and flushes within [`ANSWER_TIMEOUT`].
     async fn write(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
         let write = async {
             self.stream.write_all(bytes).await?;

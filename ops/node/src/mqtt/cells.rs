@@ -1,4 +1,4 @@
-//! The node that leads the cell of one client, where there are several cells.
+//! Routes a client to the leader of its cell, in a cluster with several cells.
 
 use std::io;
 
@@ -9,12 +9,12 @@ use twin_mqtt::{BoxedFuture, DeviceRouting, ForwardingConnection, TlsClient};
 
 use super::sent_on;
 
-/// Nodes as a client of a cell sees them.
+/// The routing for one client, whose site is in `cell`.
 pub(super) struct CellMqttRouting {
     pub(super) cluster: CellHandle,
     pub(super) cells: DeviceCells,
     pub(super) cell: CellId,
-    /// SHA-256 of the public key of a client of AWS's device shadows; `None` for a device.
+    /// The SHA-256 of an AWS client's public key; `None` for a device.
     pub(super) certificate: Option<[u8; 32]>,
 }
 

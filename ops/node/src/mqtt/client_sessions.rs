@@ -1,10 +1,10 @@
-//! Sessions of AWS's clients, which the cluster keeps.
+//! Stores the persistent sessions of AWS clients in the cluster.
 
 use twin_cluster::{AwsSession, CellHandle};
 use twin_core::refusal::Refusal;
 use twin_mqtt::{BoxedFuture, ClientSession, ClientSessions, SessionKey};
 
-/// Stores MQTT clients' sessions beside what is registered about certificates.
+/// Stores the sessions as rows of the directory, which also holds the registered certificates.
 pub(super) struct StoredClientSessions(pub(super) CellHandle);
 
 impl ClientSessions for StoredClientSessions {

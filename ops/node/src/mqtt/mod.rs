@@ -1,4 +1,4 @@
-//! Devices that speak MQTT to this node: the listener of `twin-mqtt` on the cluster, with its security events put into the audit log.
+//! Connects the MQTT server of `twin-mqtt` to the cluster, and records its security events in the audit log.
 
 mod cells;
 mod client_sessions;
@@ -36,13 +36,14 @@ use client_sessions::StoredClientSessions;
 /// The addresses to listen on.
 pub(crate) struct MqttPorts {
     pub(crate) addr: SocketAddr,
-    /// The address shared by MQTT and Azure's back offices, whose connections go to the REST.
+    /// The address shared by MQTT and Azure's service SDKs, and the handle that passes HTTP connections to the REST
+    /// server.
     pub(crate) https: Option<(SocketAddr, ForwardedStreams)>,
     /// See [`MqttOptions::hub_name`].
     pub(crate) hub_name: Option<String>,
 }
 
-/// Listens, and serves while this node is the active one.
+/// Starts the MQTT server. It serves the devices of the cells that this node leads, and forwards the others.
 pub(crate) fn start(
     MqttPorts { addr, https, hub_name }: MqttPorts,
     cluster: &CellHandle,
@@ -72,7 +73,7 @@ pub(crate) fn start(
     let sent_on = server.sent_on().clone();
     cluster.node().on_device(Arc::new(move |stream, client| {
         let DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name } = client;
-        // Zeros, which no device is registered with, of a node that does not send them.
+        // A node that does not send thumbprints yields zeros, with which no device is registered.
         let thumbprints = thumbprints.map(|(sha1, sha256)| Thumbprints { sha1, sha256 }).unwrap_or_default();
         let certificate = certificate.map(|(sha256, ends_at)| CertificateKey {
             sha256,
@@ -84,7 +85,7 @@ pub(crate) fn start(
     Ok(server)
 }
 
-/// The cluster says which node serves devices, and its links lead there.
+/// Finds the node that serves a device, and forwards connections to it over the links between nodes.
 struct ClusterMqttRouting(CellHandle);
 
 impl DeviceRouting for ClusterMqttRouting {
@@ -140,7 +141,7 @@ impl DeviceRouting for ClusterMqttRouting {
     }
 }
 
-/// A client as other nodes are told of it.
+/// Converts a client's TLS details into the form in which they are forwarded to another node.
 fn sent_on(TlsClient { addr, certificate, alpn, issued, server_name }: TlsClient) -> DeviceConnectionInfo {
     let thumbprints = certificate.map(|key| (key.thumbprints.sha1, key.thumbprints.sha256));
     let certificate = certificate.map(|key| (key.sha256, key.ends_at.map(WallTime::get)));
@@ -152,7 +153,7 @@ fn master_key(cluster: &CellHandle) -> Result<Option<MasterKey>, Refusal> {
     Ok(cluster.registry().device_master_key()?.map(|key| MasterKey::new(&key).beside(former.as_ref())))
 }
 
-/// Devices' credentials as the cluster stores them. Credentials that cannot be read let nobody in.
+/// Looks up credentials in the cluster. Credentials that cannot be read admit nobody.
 struct RegisteredCredentials(DeviceCells, GroupCredentials);
 
 impl CredentialLookup for RegisteredCredentials {
@@ -187,17 +188,18 @@ impl CredentialLookup for RegisteredCredentials {
     }
 }
 
-/// Serves HTTP by the REST.
+/// Returns a handler that passes HTTP connections to the REST server.
 fn by_rest(rest: ForwardedStreams) -> ServeHttp {
-    // Those that wait until the REST looks at them, and then are among its own strangers.
+    // Bounds the connections that wait for the REST server to take them. From then on, its own limit of unauthenticated
+    // connections applies.
     let waiting = Arc::new(Semaphore::new(UNAUTHENTICATED_HTTP_MAX));
     Arc::new(move |stream: ReadAhead<TlsStream<TcpStream>>, peer| {
-        // Nobody waits for ever for a client that reads nothing.
+        // The TCP user timeout closes the connection of a client that stops reading.
         let bounded = SockRef::from(stream.get_ref().get_ref().0).set_tcp_user_timeout(Some(UNREAD_TIMEOUT));
         let (Ok(()), Ok(place)) = (bounded, waiting.clone().try_acquire_owned()) else { return };
         let rest = rest.clone();
         tokio::spawn(async move {
-            // Where the REST has stopped, the connection ends.
+            // If the REST server has stopped, the connection is dropped.
             let _stopped = rest.serve(Box::new(stream), Some(peer)).await;
             drop(place);
         });

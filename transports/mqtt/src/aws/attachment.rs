@@ -1,8 +1,11 @@
-//! Attaches the thing that a client is the device of, so that the twin shows its connection and its loss.
+//! Attaches the thing whose device an AWS client is, so that the twin shows whether it is connected.
 //!
-//! A client is a thing's device if its certificate names only that thing, or names it among others and the client id is the thing's name.
-//! The attachment is apart from the connection: several clients may share a certificate, and none of them ends another. The newest holds the
-//! attachment, and an older one takes it back with its next packet once it is free.
+//! A client is a thing's device if its certificate names only that thing, or names it among others and the client id is
+//! the thing's name.
+//!
+//! The attachment is independent of the connection: several clients may share a certificate without disconnecting each
+//! other. The newest client holds the attachment. Once that is free again, an older client takes it back with its next
+//! packet.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -16,7 +19,8 @@ use crate::ended::{DELETED, DisconnectReason, REPLACED};
 use crate::limits::ATTACH_AGAIN_AFTER;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Attaches the client's thing if that is due. `is_new`: the client has just connected, and takes the thing from an older one.
+    /// Attaches the client's thing if necessary and possible. `is_new` is true for a client that has just connected,
+    /// which may take the attachment from an older client.
     pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
         let is_free = |why: String| why == REPLACED || why == DELETED;
         self.attachment.take_if(|guard| guard.asking.link.why_ended().is_some_and(is_free));
@@ -28,7 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             self.attach_at = Instant::now() + ATTACH_AGAIN_AFTER;
             return Ok(());
         };
-        // A device's own connection is never displaced.
+        // Only a new client displaces another, and never a device that logged in with its own credentials.
         if self.site.link(&thing).is_some_and(|other| !is_new || other.admission().is_some()) {
             return Ok(());
         }
@@ -51,13 +55,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_some() => {
                 return Err(DisconnectReason::NotTaken(refusal));
             }
-            // A newer client has the thing, or its twin is gone.
+            // A newer client has attached the thing, or its twin was deleted.
             Err(_) => {}
         }
         Ok(())
     }
 
-    /// Has the thing a twin that no gateway serves? With a gateway, the client is an application.
+    /// Whether the thing has a twin in this site that no other gateway serves. If a gateway serves it, the client is an
+    /// application, not its device.
     async fn is_unserved(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         let office = match self.asking(thing).view().await {
             Ok(view) => view.office().ok().flatten(),

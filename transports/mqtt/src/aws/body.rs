@@ -1,4 +1,4 @@
-//! The shadow documents sent to clients. Times are Unix seconds, as AWS has them.
+//! The shadow documents sent to clients. Times are Unix seconds, as at AWS.
 
 use twin_core::aws::{JobExecution, SHADOWS, is_reserved};
 use twin_core::numbers::WallTime;
@@ -90,7 +90,8 @@ impl Shadow {
         Self { version: 0, desired, reported, desired_times, reported_times, written_at: None }
     }
 
-    /// Was this shadow written, even with the values that it had? A shared version alone does not say so.
+    /// Whether this shadow was written since `previous`, even with unchanged values. A new version alone does not show
+    /// that, because all shadows and the job share it.
     pub(crate) fn was_written_since(&self, previous: &Self) -> bool {
         let is_rewritten = match (self.written_at, previous.written_at) {
             (None, None) => true,
@@ -101,7 +102,7 @@ impl Shadow {
             && (is_rewritten || self.desired != previous.desired || self.reported != previous.reported)
     }
 
-    /// A thing of which nothing is desired or reported has no shadow, as one whose shadow was deleted.
+    /// Whether the shadow exists. A shadow with empty `desired` and `reported` counts as deleted.
     pub(crate) fn exists(&self) -> bool {
         [&self.desired, &self.reported].into_iter().any(|section| *section != Value::empty_object())
     }
@@ -111,7 +112,7 @@ impl Shadow {
         lacking(&self.reported, &self.desired)
     }
 
-    /// `get/accepted`
+    /// The body for `get/accepted`.
     pub(crate) fn whole(&self, token: Option<&str>, now: WallTime) -> Value {
         let Value::Object(mut members) = self.document() else { return Value::Null };
         if let (Some(delta), Some(Value::Object(state))) = (self.delta(), members.get_mut("state")) {
@@ -120,7 +121,7 @@ impl Shadow {
         stamped(members, token, now)
     }
 
-    /// `update/delta`; `None`: there is no difference.
+    /// The body for `update/delta`; `None` if there is no delta.
     pub(crate) fn difference(&self, token: Option<&str>, now: WallTime) -> Option<Value> {
         let delta = self.delta()?;
         let metadata = picked(&self.desired_times, &delta);
@@ -146,12 +147,12 @@ impl Shadow {
     }
 }
 
-/// `update/documents`
+/// The body for `update/documents`.
 pub(crate) fn documents(previous: &Shadow, current: &Shadow, token: Option<&str>, now: WallTime) -> Value {
     stamped([("previous".into(), previous.document()), ("current".into(), current.document())].into(), token, now)
 }
 
-/// `update/accepted` of an update that changed these sections so.
+/// The body for `update/accepted`, for an update with these patches.
 pub(crate) fn accepted(
     desired: Option<&Value>,
     reported: Option<&Value>,
@@ -170,7 +171,7 @@ pub(crate) fn accepted(
     stamped(members.into(), token, now)
 }
 
-/// `update/accepted` of what others changed; `None`: nothing.
+/// The body for `update/accepted`, for changes by other writers; `None` if nothing changed.
 pub(crate) fn changed(previous: &Shadow, current: &Shadow, now: WallTime) -> Option<Value> {
     let desired = patch(&previous.desired, &current.desired);
     let reported = patch(&previous.reported, &current.reported);
@@ -178,7 +179,7 @@ pub(crate) fn changed(previous: &Shadow, current: &Shadow, now: WallTime) -> Opt
         .then(|| accepted(desired.as_ref(), reported.as_ref(), current.version, None, now))
 }
 
-/// `delete/accepted`
+/// The body for `delete/accepted`.
 pub(crate) fn deleted(version: u64, token: Option<&str>, now: WallTime) -> Value {
     stamped([("version".into(), short(version))].into(), token, now)
 }
@@ -190,7 +191,7 @@ pub(crate) fn stamped(mut members: Members, token: Option<&str>, now: WallTime) 
     object(members)
 }
 
-/// When each leaf was set.
+/// Builds the metadata of these members: the time at which each leaf was set.
 fn times<'a, S: PropertyMetadata + 'a>(members: impl Iterator<Item = (&'a str, &'a SectionTreeNode<S>)>) -> Value {
     let member = |(key, node): (&str, &SectionTreeNode<S>)| {
         let times = match node {
@@ -202,7 +203,7 @@ fn times<'a, S: PropertyMetadata + 'a>(members: impl Iterator<Item = (&'a str, &
     object(members.filter_map(member).collect())
 }
 
-/// Builds the metadata of a value whose leaves were all set at one time. What is `null` was removed, and has none.
+/// Builds the metadata of a value whose leaves were all set at one time. A `null` is a removal, and has no metadata.
 fn times_of(value: &Value, at: Value) -> Option<Value> {
     Some(match value {
         Value::Null => return None,
@@ -215,7 +216,7 @@ fn times_of(value: &Value, at: Value) -> Option<Value> {
     })
 }
 
-/// The times of those leaves that are in `like`.
+/// Selects from `times` the metadata of the leaves that are in `like`.
 fn picked(times: &Value, like: &Value) -> Value {
     match (times, like) {
         (Value::Object(times), Value::Object(like)) => {

@@ -25,18 +25,19 @@ use crate::wire::PacketStream;
 /// A client whose certificate is registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AwsClient {
-    /// The client's certificate and client id: a newer connection with both the same closes the older.
+    /// The client's certificate and client id. A newer connection with the same key closes the older one.
     pub(crate) key: ClientKey,
     pub(crate) site: SiteId,
-    /// Silence after which the client is gone.
+    /// The keep-alive timeout: a client that is silent for this long is disconnected.
     pub(crate) silence_max: Duration,
-    /// Begins anew, whatever session there is.
+    /// Whether the client asks for a clean session, which discards any stored one.
     pub(crate) clean: bool,
-    /// Has an id by which its session is found again.
+    /// Whether the client id is valid as the key of a persistent session.
     pub(crate) may_be_kept: bool,
 }
 
-/// AWS's SDKs describe themselves in the user name, and other clients have none.
+/// Whether a CONNECT is from an AWS client. AWS's SDKs describe themselves in the user name; other AWS clients send a
+/// certificate and no user name.
 pub(crate) fn is_client(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> bool {
     match connect.user.as_deref() {
         None | Some("") => certificate.is_some(),
@@ -44,7 +45,7 @@ pub(crate) fn is_client(connect: &ConnectPacket, certificate: Option<Certificate
     }
 }
 
-/// Checks the certificate. Which things it may touch is looked at with each request.
+/// Authenticates a client by its certificate. Access to things is checked with each request.
 pub(crate) fn sign_in(
     connect: &ConnectPacket,
     certificate: Option<CertificateKey>,
@@ -71,7 +72,7 @@ pub(crate) fn sign_in(
         let now = rfc3339(known.now);
         return Err(unauthorized(format!("the certificate expired at {ended} (this node's time is {now}): renew it")));
     }
-    // Those without an id do not take each other's places.
+    // A client without an id is identified by its address, so that such clients do not replace each other.
     let id = if connect.client_id.is_empty() { peer.to_string().into() } else { connect.client_id.clone() };
     Ok(AwsClient {
         key: ClientKey { certificate: sha256, id },
@@ -82,7 +83,7 @@ pub(crate) fn sign_in(
     })
 }
 
-/// The client's place in its site, until this is dropped.
+/// A client's registration in its site's gateway, removed when dropped.
 struct SiteClientGuard {
     site: Arc<SiteGateway>,
     key: ClientKey,

@@ -15,14 +15,16 @@ use crate::azure::{TELEMETRY, message_event};
 use crate::ended::DisconnectReason;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Commits a message as an event, or refuses it. A refusal leaves the connection open, so that the firmware keeps its shadow.
+    /// Commits a message as an event, or refuses it. A refusal leaves the connection open, so that the firmware can
+    /// still use its shadow.
     pub(super) async fn publish_custom(
         &mut self,
         packet: Option<Pid>,
         topic: &str,
         payload: Result<Bytes, Refusal>,
     ) -> Result<(), DisconnectReason> {
-        // Other reserved topics are requests to a service, which an event would not carry out. Those of rules carry telemetry.
+        // Topics below `$aws/rules/` carry telemetry. Other reserved topics are requests to a service, which an event
+        // would not carry out.
         if topic.starts_with('$') && !topic.starts_with("$aws/rules/") {
             return self.forbid(packet, topic, super::topic::unsupported(topic)).await;
         }
@@ -61,7 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let site = self.client.site.clone();
         let bytes = payload.len();
         let event = TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload };
-        // The event has no number, so it is retried only where it surely was not committed.
+        // The event has no sequence number, so it is retried only if it was certainly not committed.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
         match self.asking(thing).ask_while(event, bytes, is_busy).await? {
             // No PUBACK: the client resends the message on its next connection.
@@ -73,7 +75,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
     }
 
-    /// Refuses a message because of its topic. Only a connection's first is audited: more would hide other refusals in the log.
+    /// Refuses a message because of its topic. Only the first such refusal of a connection is audited, since more would
+    /// drown out other entries.
     async fn forbid(&mut self, packet: Option<Pid>, topic: &str, why: &str) -> Result<(), DisconnectReason> {
         if !std::mem::replace(&mut self.has_refused_topic, true) {
             self.refused(&format!("messages to topics such as {topic:?}: {why}"));

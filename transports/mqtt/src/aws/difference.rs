@@ -1,4 +1,4 @@
-//! How one value differs from another, as AWS shows it: objects member by member, arrays as one value.
+//! Compares JSON values as AWS does: objects member by member, and arrays as a whole.
 
 use twin_core::value::{Members, Value};
 

@@ -37,7 +37,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         })
     }
 
-    /// The write is conditional on the version that was read, so a status never lands on a job that has been replaced or has ended meanwhile.
+    /// Reads the job, computes the response, and commits the new status, retrying after a conflict.
+    ///
+    /// The write is conditional on the version that was read, so a status never applies to a job that has been replaced
+    /// or has ended meanwhile.
     async fn run_job_request(
         &mut self,
         thing: &TwinId,

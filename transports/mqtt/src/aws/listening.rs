@@ -66,7 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         of_things + self.own_topics.filters.len() >= CLIENT_FILTERS_MAX
     }
 
-    /// Adds a subscription, or says why it is refused.
+    /// Adds a subscription, and returns its initial messages or the reason why it is refused.
     pub(super) async fn listen(
         &mut self,
         filter: &str,
@@ -156,7 +156,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Handles a change of a thing, by this client or another.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.touches(id) {
-            // The filters stay in the session. Without them, the client would resume it, and believe that it is still subscribed.
+            // Keep the filters in the session. Otherwise the client would resume it without them, and believe that it
+            // is still subscribed.
             if let Some(thing) = self.things.get_mut(id) {
                 thing.watching = None;
                 thing.known = None;
@@ -175,7 +176,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
     }
 
-    /// Sends the client how a thing has changed since the last notification, as far as it has subscribed.
+    /// Notifies the client of a thing's changes since the last notification, on the topics that it subscribes to.
     pub(super) async fn notify(
         &mut self,
         id: &TwinId,

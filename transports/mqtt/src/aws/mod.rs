@@ -1,12 +1,14 @@
-//! AWS IoT's shadows, jobs and custom topics. A thing is a twin, and its classic shadow is `desired` and `reported`. Named shadows and the
-//! job are reserved members of these sections: see [`twin_core::aws`].
+//! AWS IoT's shadows, jobs and custom topics. A thing is a twin, and its classic shadow is `desired` and `reported`.
+//! Named shadows and the job are reserved members of these sections: see [`twin_core::aws`].
 //!
-//! A client is no device. It signs in with a certificate, which may stand for several things, and its client id is its own affair. So it
-//! has a session of its own kind (`session.rs`), which asks at each request whether the certificate may touch the thing.
+//! An AWS client is not tied to one twin. It authenticates with a certificate, which may cover several things, and
+//! chooses its own client id. So it has its own kind of session (`session.rs`), which checks for each request that the
+//! certificate may access the thing.
 //!
-//! What it is sent of changes comes from the twins as they are (`listening.rs`): each time that one has changed it is read, and compared to
-//! what was sent last. So changes of gateways, REST and Azure's devices are heard as well, nothing waits in a queue, and a client that comes
-//! again after a break is sent what still differs, whether it subscribes again or goes on with its session (`kept.rs`).
+//! Notifications are derived from the twins' current state (`listening.rs`): whenever a twin changes, it is read and
+//! compared with the state that was last sent. So clients also see changes by gateways, the REST API and Azure devices,
+//! and no messages are queued. After reconnecting, a client is sent the outstanding deltas, whether it subscribes again
+//! or resumes its session (`persistent_session.rs`).
 
 mod attachment;
 mod body;

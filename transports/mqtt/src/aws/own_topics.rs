@@ -1,6 +1,8 @@
-//! A device's subscriptions to topics outside `$`, and the method `publish`, which sends to them.
+//! A device's subscriptions to custom topics (those without a leading `$`), and the method `publish`, which sends
+//! messages to them.
 //!
-//! **Invariant:** only method calls to the client's own thing reach these subscriptions, so clients never receive each other's messages.
+//! **Invariant:** only method calls to the client's own thing reach these subscriptions, so clients never receive each
+//! other's messages.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ use crate::limits::{CLIENT_TOPIC_BYTES_MAX, UNCONFIRMED_MAX};
 
 const METHOD: &str = "publish";
 
-/// A connection's own topics.
+/// A connection's subscriptions to custom topics.
 #[derive(Default)]
 pub(crate) struct OwnTopics {
     /// The filters, with the QoS that was granted.
@@ -61,7 +63,8 @@ fn answered(status: i32, message: &str) -> CallOutcome {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Lets calls through only while there is a subscription for them. Call it whenever the filters or the attachment change.
+    /// Accepts method calls only while there is a subscription to a custom topic. Must be called whenever the filters
+    /// or the attachment change.
     pub(super) fn accept_calls(&self) {
         if let Some(attachment) = &self.attachment {
             attachment.asking.link.takes_calls(!self.own_topics.filters.is_empty());

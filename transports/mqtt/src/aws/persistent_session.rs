@@ -1,6 +1,7 @@
-//! A client's session beyond its connection: its subscriptions, with which the next connection goes on at whichever node.
+//! An AWS client's persistent session: its stored subscriptions, which the next connection resumes on any node.
 //!
-//! A client that hears of a session does not subscribe again, so it hears of one only together with all that it had subscribed to.
+//! A client whose CONNACK reports a present session does not subscribe again. So a session is reported as present only
+//! if all of its subscriptions were restored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +25,12 @@ use crate::serve::MqttServerState;
 /// Marks a stored filter of a custom topic that was granted QoS 1. No real filter begins like this.
 const QOS_1: &str = "$qos1/";
 
-/// The life of a session beyond its connection.
+/// The expiry and renewal of a client's persistent session.
 pub(crate) struct SessionPersistence {
     sessions: Arc<dyn ClientSessions>,
-    /// Time for which the session outlives the connection; `None`: it ends with it.
+    /// How long the session outlives the connection; `None` if it ends with the connection.
     life: Option<Duration>,
-    /// The time at which the session's end is put off again.
+    /// The time of the session's next renewal.
     put_off_at: Instant,
 }
 
@@ -38,7 +39,7 @@ impl SessionPersistence {
         Self { sessions, life: None, put_off_at: Instant::now() }
     }
 
-    /// Resolves when the session's end is to be put off.
+    /// Resolves when the session must be renewed.
     pub(super) async fn due(&self) {
         match self.life {
             Some(_) => sleep_until(self.put_off_at).await,
@@ -47,7 +48,7 @@ impl SessionPersistence {
     }
 }
 
-/// Time for which a client's CONNECT, or its DISCONNECT, asks to keep the session.
+/// The session expiry interval that the client's CONNECT or DISCONNECT requests, within AWS's limit.
 fn life(terms: &ConnectionParameters) -> Option<Duration> {
     match terms.version {
         _ if terms.session_seconds == 0 => None,
@@ -57,7 +58,7 @@ fn life(terms: &ConnectionParameters) -> Option<Duration> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Lets the client in. Gives whether it goes on with an earlier session.
+    /// Restores or creates the session, and sends the CONNACK. Returns whether an earlier session was resumed.
     pub(super) async fn begin(&mut self) -> Result<bool, DisconnectReason> {
         let first = match self.prepare().await {
             Ok(first) => first,
@@ -74,8 +75,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(is_resumed)
     }
 
-    /// Takes over the earlier session, and keeps the one that there is now. Returns the messages that follow the CONNACK; `None`: there
-    /// was no session.
+    /// Resumes or discards the earlier session, and stores the current one. Returns the messages that follow the
+    /// CONNACK, or `None` if no session was resumed.
     async fn prepare(&mut self) -> Result<Option<FirstMessages>, DisconnectReason> {
         if !self.client.may_be_kept {
             return Ok(None);
@@ -111,7 +112,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         self.keeping.sessions.forget(self.session_key()).await.map_err(DisconnectReason::NotTaken)
     }
 
-    /// Subscribes to what the session has. `None`: the client may not have all of it any more, and begins anew.
+    /// Restores the session's subscriptions. If any of them is now refused, restores none and returns `None`.
     async fn resume(&mut self, session: ClientSession) -> Result<Option<FirstMessages>, DisconnectReason> {
         let mut first = Vec::new();
         let mut is_whole = true;
@@ -151,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         filters
     }
 
-    /// Keeps the session with the present subscriptions, if it outlives the connection.
+    /// Stores the session with the current subscriptions and a new expiry time, if it outlives the connection.
     pub(super) async fn keep(&mut self) -> Result<(), DisconnectReason> {
         let Some(life) = self.keeping.life else { return Ok(()) };
         let session = ClientSession {
@@ -168,7 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         self.forget().await
     }
 
-    /// A client of MQTT 5 may say as it leaves how long its session is to be kept.
+    /// Applies the session expiry interval that an MQTT 5 client may set in its DISCONNECT.
     pub(super) async fn leave(&mut self) {
         let life = life(self.wire.terms()).filter(|_| self.keeping.life.is_some());
         if life == self.keeping.life {
@@ -182,7 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 }
 
-/// Removes sessions that have ended, until the server stops.
+/// Deletes expired sessions periodically, until the server stops.
 pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         if let Err(refusal) = door.options.client_sessions.sweep().await {

@@ -14,9 +14,9 @@ use crate::packet::PublishPacket;
 
 /// The response to a shadow or job request.
 pub(super) enum Response {
-    /// `update` is set if the request wrote a shadow, and has the twin afterwards.
+    /// The request succeeded. If it wrote a shadow, `update` has the twin after the write.
     Accepted { body: Value, update: Option<(TwinView, OwnUpdate)> },
-    /// `reason` is for the audit log.
+    /// The request failed. `reason` is for the audit log.
     Rejected { body: Value, reason: String },
 }
 
@@ -54,7 +54,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                     request,
                     ThingRequest::Shadow(_, ShadowRequestKind::Update) | ThingRequest::Job(JobRequest::Update(_))
                 );
-                // Without the audit log, nobody would learn of this refusal.
+                // The client does not subscribe to the rejection, so only the audit log can show it.
                 if is_update && !self.things.get(&thing).is_some_and(|thing| thing.hears(&rejected)) {
                     self.refused(&format!("update of thing {thing} refused: {reason}"));
                 }

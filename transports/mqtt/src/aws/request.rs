@@ -9,7 +9,7 @@ use twin_core::value::{Members, Value};
 use super::problem::ShadowError;
 use crate::limits::CLIENT_TOKEN_BYTES_MAX;
 
-/// The client's own mark of a request, which stands in the answer.
+/// The client's identifier for a request, which the response echoes.
 pub(crate) type ClientToken = Option<Box<str>>;
 
 /// An update of a shadow.
@@ -42,7 +42,7 @@ pub(crate) fn open(payload: &[u8]) -> (ClientToken, Result<Members, ShadowError>
     }
 }
 
-/// An update, from what stands in the request.
+/// Parses a shadow update from the members of a request.
 pub(crate) fn update(mut members: Members) -> Result<ShadowUpdate, ShadowError> {
     let version = match members.remove("version") {
         None => None,

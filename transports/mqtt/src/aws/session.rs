@@ -1,4 +1,4 @@
-//! A client's session: one task that reads a packet, does what it says, and then reads the next. In between it sends what changed.
+//! An AWS client's session: one task that reads and handles one packet at a time, and sends notifications in between.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,19 +31,19 @@ use crate::serve::MqttServerState;
 use crate::site::SiteGateway;
 use crate::wire::PacketStream;
 
-/// A signed-in client.
+/// The session of an authenticated AWS client.
 pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) wire: PacketStream<S>,
     pub(super) backend: Arc<B>,
     pub(super) certificates: Arc<dyn CredentialLookup>,
     nodes: Arc<dyn DeviceRouting>,
     pub(super) clock: Arc<dyn Clock>,
-    /// Memory budget for what clients heard last, in bytes and shared by all of them.
+    /// Memory budget for the state that clients were last sent of their things, in bytes and shared by all clients.
     pub(super) room: Arc<Semaphore>,
     pub(super) client: AwsClient,
     pub(super) site: Arc<SiteGateway>,
     pub(super) link: Arc<DeviceMailbox>,
-    /// The thing that the client is the device of.
+    /// The attachment of the thing whose device this client is.
     pub(super) attachment: Option<SiteDeviceGuard<B>>,
     /// The earliest time for the next attempt to attach.
     pub(super) attach_at: Instant,
@@ -52,7 +52,7 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) things: HashMap<TwinId, SubscribedThing>,
     pub(super) own_topics: OwnTopics,
     pub(super) changes: Arc<ChangedThings>,
-    /// The audit log already has a refused topic of this connection.
+    /// Whether a refused topic of this connection has already been audited.
     pub(super) has_refused_topic: bool,
     pub(super) keeping: SessionPersistence,
 }
@@ -91,7 +91,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
     }
 
-    /// Serves the client until something ends that, and closes the connection.
+    /// Serves the client until the session ends, and closes the connection.
     pub(crate) async fn run(mut self) -> DisconnectReason {
         let ended = loop {
             if let Err(ended) = self.turn().await {
@@ -121,7 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         if let Some(why) = self.link.why_ended() {
             return Err(DisconnectReason::Closed(why));
         }
-        // One of each in turn: a thing that changes all the time keeps no packet waiting, nor the other way round.
+        // Handle one change, one call and one packet per turn, so that none of them starves the others.
         if let Some(thing) = self.changes.next() {
             self.changed(&thing).await?;
         }
@@ -138,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         let called = async {
             match &mailbox {
-                // One wake-up may stand for several calls.
+                // One wake-up may stand for several calls, so check the queue again without waiting.
                 Some(_) if had_call => {}
                 Some(mailbox) => mailbox.woken().await,
                 None => std::future::pending().await,
@@ -146,7 +146,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         };
         let silence_max = self.client.silence_max;
         tokio::select! {
-            // What has come counts, also where a commit took longer than the client may be silent.
+            // Check for received packets before the keep-alive timeout, because a commit may have taken longer than
+            // that timeout.
             biased;
             _ = self.link.ended() => Ok(()),
             read = self.wire.fill() => read,
@@ -196,8 +197,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         TwinCommandSender { backend, device: thing.clone(), sender: self.site.sender(&link), link }
     }
 
-    /// May the client read and change this thing? **Invariant:** "no" is said only by what was registered when it asked: this node may have lost
-    /// the lead without knowing it.
+    /// Whether the client may read and change this thing.
+    ///
+    /// **Invariant:** access is denied only after this node has confirmed that it knows every registration from before
+    /// the request. It may have been deposed without knowing it.
     pub(super) async fn may_access_thing(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         if self.touches(thing) {
             return Ok(true);
@@ -206,8 +209,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(self.touches(thing))
     }
 
-    /// The only thing that the client's certificate names. As in [`Self::may_access_thing`], `None` rests on what was registered when the client asked.
-    /// A certificate that has lost all access ends the connection.
+    /// The only thing that the client's certificate names. As in [`Self::may_access_thing`], `None` is returned only
+    /// after confirming that the replica is up to date. If the certificate has lost all access, the connection is
+    /// closed.
     pub(super) async fn only_thing(&mut self) -> Result<Option<TwinId>, DisconnectReason> {
         let certificate = self.client.key.certificate;
         if let Some(thing) = self.certificates.only_thing(&certificate) {
@@ -229,8 +233,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         self.certificates.site_of_client(&self.client.key.certificate).is_some()
     }
 
-    /// Publishes to a thing's topic, if the client listens to it. With QoS 0: what is lost with a connection is sent
-    /// again on the next.
+    /// Publishes to a thing's subtopic, if the client subscribes to it. QoS 0 suffices, because the next connection is
+    /// sent the outstanding deltas and job.
     pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), DisconnectReason> {
         if !self.things.get(thing).is_some_and(|thing| thing.hears(heard)) {
             return Ok(());
@@ -243,7 +247,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 }
 
-/// The connection of a client that asks for another's thing ends.
+/// The reason for closing the connection of a client that requests a thing it may not access.
 pub(super) fn not_its_own(thing: &TwinId) -> DisconnectReason {
     DisconnectReason::Forbidden(format!("the client's certificate is not authorized for thing {thing}"))
 }
@@ -275,7 +279,8 @@ mod tests {
     struct Node {
         /// The certificate may access every thing.
         touches: AtomicBool,
-        /// The value of `touches` once all earlier commits have arrived; `None` if others may have committed more.
+        /// The value of `touches` once all earlier commits have arrived; `None` if the node cannot confirm that it is
+        /// up to date.
         committed: Option<bool>,
     }
 
@@ -324,7 +329,7 @@ mod tests {
         }
     }
 
-    /// A client whose session ends with its connection asks for none.
+    /// A session store that must not be called, since the test client has no persistent session.
     struct NoSessions;
 
     impl ClientSessions for NoSessions {
@@ -345,12 +350,14 @@ mod tests {
         }
     }
 
-    /// The bytes sent to a client that updates a shadow with QoS 1 and then leaves, when the twin gives this answer.
+    /// Returns the bytes sent to a client that updates a shadow with QoS 1 and then disconnects, if the twin responds
+    /// with `answer`.
     async fn sent_after(answer: Refusal) -> Vec<u8> {
         served(Node::knowing(true, None), answer).await.1
     }
 
-    /// Serves such a client at `node`, and returns how the session ended and the bytes sent.
+    /// Serves a client that updates a shadow with QoS 1 and then disconnects. Returns how the session ended, and the
+    /// bytes sent.
     async fn served(node: Arc<Node>, answer: Refusal) -> (DisconnectReason, Vec<u8>) {
         let (stream, mut device) = duplex(4096);
         let mut wire = PacketStream::new(stream);

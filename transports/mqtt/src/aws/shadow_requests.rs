@@ -92,7 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         })
     }
 
-    /// Reads a shadow that exists.
+    /// Reads a shadow, or rejects the request if it does not exist.
     async fn read(&mut self, ShadowId { thing, name }: ShadowId<'_>) -> Outcome<Shadow> {
         Ok(match self.view(thing).await? {
             Ok(view) => match ThingState::of(&view).map_err(unreadable)?.shadow(name) {
@@ -148,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(changed.map_err(|refusal| ShadowError::of(&refusal)))
     }
 
-    /// Commits a write in the client's name.
+    /// Commits a write, with the client as its author.
     pub(super) async fn change(
         &mut self,
         thing: &TwinId,
@@ -159,18 +159,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let client = Some((*key.id).into());
         let certificate = Some(Bytes::copy_from_slice(&key.certificate));
         let command = command.by(Arc::new(Author { client, certificate, ..Author::default() }));
-        // Only what was surely not carried out is given again: another client may have changed the thing since.
+        // Retry only a write that was certainly not committed. Repeating one could undo another client's later change.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
         match self.asking(thing).ask_while(command, bytes, is_busy).await? {
             Ok(CommandAnswer::BothChanged { view, before }) => {
                 Ok(Ok(ShadowChange { version: view.state_version().map_err(unreadable)?, view, before }))
             }
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
-            // Nobody knows whether it was carried out, so that it has no PUBACK: the client says it again on its next connection.
+            // The outcome is unknown, so send no PUBACK: the client resends the update on its next connection.
             Err(refusal @ (Refusal::Unavailable { .. } | Refusal::OutcomeUnknown)) => {
                 Err(DisconnectReason::NotTaken(refusal))
             }
-            // It was deleted and made there since the certificate was looked at.
+            // The twin was deleted and recreated in another site since the access check.
             Err(Refusal::OtherSite { .. }) => Err(not_its_own(thing)),
             Err(refusal) => Ok(Err(refusal)),
         }

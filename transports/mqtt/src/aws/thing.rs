@@ -12,25 +12,25 @@ use twin_transports::server::{TwinWatcher, WatchGuard};
 
 use super::topic;
 
-/// A thing that the client listens to.
+/// A client's subscriptions to one thing.
 #[derive(Default)]
 pub(crate) struct SubscribedThing {
     /// The subtopic of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
-    /// Held while the client listens to what happens to the shadow, and not only to answers.
+    /// Held while the client subscribes to the thing's changes, and not only to responses.
     pub(crate) watching: Option<WatchGuard>,
-    /// The shadow as the client heard it last; `None`: there was no twin.
+    /// The state that the client was last sent; `None` if the thing had no twin or is not watched.
     pub(crate) known: Option<LastSentShadow>,
 }
 
-/// A thing as a client heard it last, with its share of the room for that.
+/// A thing's state as a client was last sent it, with its share of the memory budget.
 pub(crate) struct LastSentShadow {
     pub(crate) view: TwinView,
     _room: OwnedSemaphorePermit,
 }
 
 impl LastSentShadow {
-    /// `None`: there is no room for it.
+    /// Returns `None` if the memory budget is exhausted.
     pub(crate) fn new(view: &TwinView, room: &Arc<Semaphore>) -> Option<Self> {
         let bytes = view.packed().len() as u32;
         let room = room.clone().try_acquire_many_owned(bytes).ok()?;
@@ -60,13 +60,14 @@ impl SubscribedThing {
         self.filters.iter().any(|filter| topic::matches(filter, heard))
     }
 
-    /// Does the client hear of changes that others make?
+    /// Whether the client subscribes to changes by other writers.
     pub(crate) fn hears_changes(&self) -> bool {
         self.filters().any(topic::follows_changes)
     }
 }
 
-/// The things that changed. Each is noted once, however often it did, and the client hears of them in turn.
+/// The things that have changed since their last notification. Each is listed once, however often it changed, and they
+/// are taken round-robin.
 #[derive(Default)]
 pub(crate) struct ChangedThings {
     noted: Mutex<ChangedThingsState>,
@@ -98,7 +99,8 @@ impl ChangedThings {
         Some(thing)
     }
 
-    /// Waits until at least one thing has changed. The permit of `notify_one` is kept if nobody waits just now.
+    /// Waits until at least one thing has changed. No wake-up is lost, because `notify_one` stores a permit if nobody
+    /// is waiting.
     pub(crate) async fn some(&self) {
         while self.noted.lock().things.is_empty() {
             self.wake.notified().await;

@@ -122,7 +122,8 @@ pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     matches_levels(filter, topic, None)
 }
 
-/// A level of `topic` that equals `placeholder` matches any level of the filter.
+/// Matches like [`matches()`], except that a level of `topic` that equals `placeholder` matches any level of the
+/// filter.
 fn matches_levels(filter: &str, topic: &str, placeholder: Option<&str>) -> bool {
     let mut filter = filter.split('/');
     let mut topic = topic.split('/');

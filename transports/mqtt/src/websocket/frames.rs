@@ -100,7 +100,7 @@ pub(super) mod tests {
         frame
     }
 
-    /// The data, and the payloads of pings, of bytes that arrive in pieces of this size.
+    /// Decodes bytes that arrive in pieces of this size, and returns the data and the payloads of the pings.
     fn read(bytes: &[u8], piece_bytes: usize) -> Result<(Vec<u8>, Vec<Vec<u8>>), Violation> {
         let mut decoder = FrameDecoder::default();
         let mut input = BytesMut::new();

@@ -1,7 +1,8 @@
-//! MQTT in WebSockets, at the port that serves HTTP as well: many firewalls let nothing else out.
+//! MQTT over WebSockets, on the port that also serves HTTP. Many firewalls allow no other outgoing traffic.
 //!
-//! Azure's SDKs come so. The first request of a connection says what it is (`opening.rs`): a WebSocket, which becomes a byte stream like any
-//! other (`stream.rs`), or HTTP, which is handed on with what was read of it (`read_ahead.rs`).
+//! Azure's SDKs can connect this way. A connection's first request decides how it is served (`opening.rs`). A WebSocket
+//! becomes an ordinary byte stream (`stream.rs`). Any other HTTP request is passed on, with the bytes that were already
+//! read (`read_ahead.rs`).
 //!
 //! Payloads are streamed (`frames.rs`), not collected into messages, so the limits of MQTT packets bound all memory.
 

@@ -1,4 +1,4 @@
-//! The first request of a connection: it opens a WebSocket for MQTT, or is for others to answer.
+//! Classifies a connection by its first bytes, and performs the WebSocket handshake if they request one for MQTT.
 
 use std::io;
 
@@ -13,30 +13,30 @@ use super::read_ahead::ReadAhead;
 use super::stream::WebSocket;
 use crate::limits::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX, READ_BYTES};
 
-/// Address at which Azure's SDKs open WebSockets.
+/// The path at which Azure's SDKs open WebSockets.
 const AZURE: &str = "/$iothub/websocket";
-/// Address at which AWS's SDKs open WebSockets.
+/// The path at which AWS's SDKs open WebSockets.
 const AWS: &str = "/mqtt";
-/// Beginnings of requests that may be for MQTT. Some clients encode the dollar sign.
+/// Prefixes of the requests that may open a WebSocket for MQTT. Some clients percent-encode the dollar sign.
 const BEGINNINGS: [&[u8]; 3] = [b"GET /$iothub/websocket", b"GET /%24iothub/websocket", b"GET /mqtt"];
-/// First byte of a CONNECT, with which no request begins.
+/// The first byte of a CONNECT. No HTTP request begins with it.
 const CONNECT: u8 = 0x10;
-/// Text that is hashed behind a client's key for the answer, by RFC 6455.
+/// The GUID that RFC 6455 appends to the client's key to compute `Sec-WebSocket-Accept`.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// A connection whose first request was looked at.
+/// A connection, classified by its first bytes.
 pub(crate) enum SniffedConnection<S> {
-    /// MQTT in a WebSocket that is open.
+    /// MQTT over a WebSocket whose handshake is complete.
     Mqtt(WebSocket<S>),
-    /// MQTT by itself, of a client that named no protocol in TLS.
+    /// MQTT without a WebSocket, from a client that did not select MQTT by ALPN.
     Bare(ReadAhead<S>),
-    /// Any other request, of which nothing is missing.
+    /// Any other request. The stream replays the bytes that were already read.
     Http(ReadAhead<S>),
-    /// The client has been told this reason, and the connection is closed.
+    /// A refused upgrade. The client has been sent this reason, and the connection is closed.
     Refused(String),
 }
 
-/// Reason why no WebSocket is opened.
+/// Why a WebSocket upgrade is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum UpgradeRefusal {
     #[error(
@@ -64,7 +64,7 @@ enum UpgradeRefusal {
 }
 
 impl UpgradeRefusal {
-    /// Status line, and the code that programs know it by.
+    /// The HTTP status, and the machine-readable problem code.
     fn status(&self) -> (&'static str, &'static str) {
         match self {
             Self::Signature4 => ("403 Forbidden", "aws-signature-not-served"),
@@ -75,7 +75,7 @@ impl UpgradeRefusal {
         }
     }
 
-    /// An answer of the same form as the REST's.
+    /// The HTTP response, in the same problem format as the REST API's errors.
     fn answer(&self) -> String {
         let (status, code) = self.status();
         let detail = self;
@@ -91,7 +91,8 @@ impl UpgradeRefusal {
     }
 }
 
-/// Reads the first request as far as that is needed to know what it is, and opens the WebSocket that it asks for.
+/// Reads enough of the first request to classify the connection, and performs the WebSocket handshake if it requests
+/// one.
 pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io::Result<SniffedConnection<S>> {
     let mut came = BytesMut::with_capacity(READ_BYTES);
     let opening = loop {
@@ -126,7 +127,7 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
     }
 }
 
-/// Is this the beginning of a request that [`read_head`] knows?
+/// Whether these bytes can be the start of a request that [`read_head`] handles.
 fn may_open(came: &[u8]) -> bool {
     BEGINNINGS.iter().any(|beginning| {
         let both = came.len().min(beginning.len());
@@ -140,7 +141,7 @@ struct UpgradeHandshake {
     answer: String,
 }
 
-/// The answer to a request whose head is here; `None`: something of it is missing.
+/// Parses an upgrade request and builds the response. Returns `None` if the request's head is incomplete.
 fn read_head(came: &[u8]) -> Result<Option<UpgradeHandshake>, UpgradeRefusal> {
     let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
     let mut request = Request::new(&mut headers);
@@ -187,7 +188,7 @@ mod tests {
         )
     }
 
-    /// Sends a request in pieces. Gives the answer, and what became of the connection.
+    /// Sends a request in pieces. Returns the response and the classified connection.
     async fn opened(request: &str, piece_bytes: usize) -> (String, SniffedConnection<tokio::io::DuplexStream>) {
         let (stream, mut client) = duplex(64 * 1024);
         let says = async {

@@ -1,4 +1,4 @@
-//! A stream of which something was read already.
+//! A stream that replays the bytes that were already read from it.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Gives what was read first, and then goes on.
+/// A stream that first returns the bytes that were read ahead, and then reads from the underlying stream.
 #[derive(Debug)]
 pub struct ReadAhead<S> {
     ahead: BytesMut,
@@ -19,7 +19,7 @@ impl<S> ReadAhead<S> {
         Self { ahead, stream }
     }
 
-    /// The stream itself.
+    /// The underlying stream.
     pub fn get_ref(&self) -> &S {
         &self.stream
     }

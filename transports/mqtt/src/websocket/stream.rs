@@ -80,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
         let this = self.get_mut();
         let room = buf.remaining();
         while room > 0 && buf.remaining() == room && !this.is_read_closed {
-            // A client that does not read its pongs is not read either.
+            // Stop reading from a client that does not read its pongs, so that the write buffer stays bounded.
             if this.pongs > 0 && Pin::new(&mut *this).poll_flush(cx)?.is_pending() && this.pongs >= PONGS_MAX {
                 return Poll::Pending;
             }
