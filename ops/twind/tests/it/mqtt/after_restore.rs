@@ -1,4 +1,4 @@
-//! Clients that know versions of before a restore. Some read them as integers of 32 bits.
+//! Tests the versions that clients see after a restore. Some clients read versions as 32-bit integers.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,8 @@ use super::client::Client;
 use super::{Node, unused_host};
 use crate::restored::{back_up, restore};
 
-/// `$version` of both sections as a device of Azure's reads them, and that of the shadow as a client of AWS's does.
+/// Returns the `$version` of both sections as an Azure device reads them, and the shadow's version as an AWS client
+/// reads it.
 fn versions(node: &Node, lamp: &Certificate, app: &Certificate) -> [u64; 3] {
     let mut device = Client::connect_as(node, lamp);
     assert_eq!(device.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", true), [0, 0]);
@@ -55,7 +56,7 @@ fn versions_still_fit_after_a_restore_and_go_on_above_those_that_clients_have_se
     let fits = |version: &u64| i32::try_from(*version).is_ok();
     assert!(after.iter().zip(&lost).all(|(after, lost)| after > lost && fits(after)), "{lost:?} {after:?}");
 
-    // What a client has read it can send back, and what it had before holds no more.
+    // A version that was read after the restore is valid as a precondition, and one from before is not.
     let mut client = client(&node, &app);
     let update = |version: u64| json!({ "state": { "reported": { "on": version } }, "version": version });
     assert_eq!(asked(&mut client, "update", &update(lost[2]))["code"], 409);

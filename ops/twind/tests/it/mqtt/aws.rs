@@ -1,4 +1,4 @@
-//! AWS's SDK works with classic device shadows on a node as it does on AWS.
+//! Tests classic device shadows with AWS's SDK and with a raw MQTT client.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::version5::publish as publish5;
 use super::{Node, unused_host};
 use crate::raw_gateway::{credentials, quic_addr};
 
-/// A node with a thing `lamp-8`, and its certificate.
+/// Starts a node with the thing `lamp-8`, and returns it with the thing's certificate.
 pub fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {
     let (node, certificate) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-8"));
     node.grant_thing_access("lamp-8", &certificate, false);
@@ -51,7 +51,7 @@ fn a_shadow_is_updated_read_and_deleted_and_its_version_goes_on() {
     let shadow = client.do_(json!(["get", "lamp-8"]));
     assert_eq!((&shadow["version"], &shadow["state"]["delta"]), (&json!(version), &json!({ "color": "red" })));
     assert!(shadow["metadata"]["desired"]["a"]["b"]["timestamp"].is_u64(), "{shadow}");
-    // Both or nothing: what is wrong in one section stops the other, and so does an old version.
+    // An update is atomic: an invalid section or a stale version rejects all of it.
     let refused = client.try_do(json!(["update", "lamp-8", { "desired": { "x": 1 }, "reported": { "a b": 1 } }]));
     assert!(refused.as_ref().is_err_and(|why| why.starts_with("400 State contains an invalid node")), "{refused:?}");
     let old = client.try_do(json!(["update", "lamp-8", { "desired": { "x": 1 } }, version - 1]));
@@ -70,7 +70,7 @@ fn a_shadow_is_updated_read_and_deleted_and_its_version_goes_on() {
     assert!(anew["version"].as_u64() > Some(version + 2), "{anew}");
 }
 
-/// The next of these events whose delta or current state is that.
+/// Waits for the next event of kind `what` that has `value` at the JSON pointer `at`.
 fn hears(client: &mut Device, what: &str, at: &str, value: &Value) -> Value {
     loop {
         let heard = client.hears(what);
@@ -95,7 +95,7 @@ fn hears_of_changes(version: u8) {
     let (node, certificate) = node(&dir);
     let Some(mut client) = connected_by(version, &node, "lamp", &certificate) else { return };
     client.do_(json!(["listen", "lamp-8"]));
-    // The back office's REST, and another client of AWS's.
+    // Change the shadow through the REST API, and then through another AWS client.
     node.desire("lamp-8", json!({ "price": 3 }));
     let delta = hears(&mut client, "delta", "/state", &json!({ "price": 3 }));
     assert!(delta["version"].is_u64() && delta["metadata"]["price"]["timestamp"].is_u64(), "{delta}");
@@ -110,7 +110,7 @@ fn hears_of_changes(version: u8) {
     assert_eq!(current["previous"]["state"]["desired"], json!({ "price": 4 }));
     drop(app);
     let node = node.kill_and_start();
-    // While the client may still be away, and once it is there.
+    // The first change may precede the client's reconnect, and the second follows it.
     node.desire("lamp-8", json!({ "price": 5 }));
     hears(&mut client, "delta", "/state", &json!({ "price": 5 }));
     node.desire("lamp-8", json!({ "price": 6 }));
@@ -195,7 +195,7 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
     };
     let (signed_in, mut client) = sign_in(&lamp);
     assert_eq!(signed_in, [0, 0]);
-    // 128: refused.
+    // The SUBACK code 128 means that the filter is refused.
     for (filter, granted) in [
         (topic("lamp-8", "get/+"), 1),
         (topic("lamp-9", "get/+"), 128),
@@ -211,7 +211,7 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
     client.publish_unanswered(&topic("lamp-9", "update"), r#"{"state":{"desired":{"x":1}}}"#);
     assert_eq!(client.read(), None, "another's thing ends the connection");
     assert_eq!(node.twin("lamp-9")["properties"]["desired"].get("x"), None);
-    // All things of the site, until that is taken back.
+    // A certificate for all things of the site has access until it is revoked.
     let (_, mut client) = sign_in(&app);
     assert_eq!(client.subscribe(&topic("+", "get/accepted")), 128, "each thing by its name");
     for thing in ["lamp-8", "lamp-9"] {
@@ -244,7 +244,7 @@ fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered(
     assert_eq!((heard, &refused["code"]), (topic("new", "update/rejected"), &json!(403)), "{refused}");
     assert_eq!(node.twind.request("GET", "twins/new", None).0, 404);
     assert_eq!(node.twind.request("PUT", "sites/default", Some(json!({ "enrolment": "open" }))).0, 200);
-    // One that is refused makes nothing.
+    // A rejected update does not create the thing.
     let large = json!({ "state": { "reported": { "a": vec!["x".repeat(4000); 9] } } }).to_string();
     for (bad, code) in
         [(&*large, 413), (r#"{"state":{"desired":{"a b":1}}}"#, 400), (r#"{"state":{},"version":7}"#, 409)]
@@ -260,7 +260,7 @@ fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered(
     let (heard, accepted, _) = client.hear();
     assert_eq!((heard, &accepted["state"]), (topic("new", "update/accepted"), &state));
     assert_eq!((&node.reported("new")["on"], &node.twin("new")["site"]), (&json!(true), &json!("default")));
-    // The history names the client for what it desires, and has nothing of what it reports.
+    // The history names the client as the author of its desired changes, and omits its reports.
     client.publish(&topic("new", "update"), r#"{"state":{"desired":{"on":false}}}"#);
     client.hear();
     let history = node.twind.request("GET", "twins/new/history", None).1["history"].clone();
@@ -281,7 +281,7 @@ fn firmware_that_also_publishes_elsewhere_or_has_a_will_has_its_shadow() {
         client.publish(elsewhere, "{}");
     }
     client.publish_unanswered("dt/lamp-8/temperature", "{}");
-    // Retained, which it is not.
+    // The retain flag is set (0x33), and is ignored.
     let own = topic("lamp-8", "update");
     let update = [&[0, 32][..], own.as_bytes(), &[0, 9], br#"{"state":{"reported":{"on":1}}}"#].concat();
     client.send(0x33, &update);
@@ -303,7 +303,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
         assert!(matches!(client.read5(), Some(Packet5::Connack(_))));
         client
     });
-    // Two connections of one thing take turns.
+    // Two connections of one thing publish alternately.
     for (at, topic, payload, body) in [
         (0, "dt/temperature", r#"{"t":21}"#, json!({ "t": 21 })),
         (1, "$aws/rules/store", "on", json!("on")),
@@ -334,7 +334,7 @@ fn two_clients_of_one_name_are_told_of_also_where_they_share_an_address() {
     };
     let (mut first, second) = (sign_in(), sign_in());
     assert_eq!(first.read(), None);
-    // Counted before the newer one is let in.
+    // A conflict is counted before the newer connection gets its CONNACK.
     let conflicts = || node.twind.metric(r#"twinmesh_security_events_total{event="credential-conflict"}"#);
     assert_eq!(conflicts(), 0, "one that lost its network comes again so");
     let _third = sign_in();
@@ -383,7 +383,7 @@ fn who_listens_hears_that_another_client_deleted_a_shadow() {
     let (own, heard) = (one.hear(), other.hear());
     assert_eq!((&own.0, &own.1["clientToken"]), (&heard.0, &json!("t")));
     assert_eq!((&heard.1["version"], heard.1.get("clientToken")), (&own.1["version"], None));
-    // Once only.
+    // The deletion is notified only once: a second notification would arrive before these PUBACKs.
     node.desire("lamp-8", json!({ "price": 4 }));
     for client in [&mut one, &mut other] {
         client.publish(&topic("lamp-8", "get"), "");

@@ -1,7 +1,7 @@
-"""A client of AWS IoT's device shadows and jobs that does what each line of standard input says, and answers with a line of JSON.
+"""A client of AWS IoT's device shadows and jobs. Runs one command per input line, and prints each result as JSON.
 
-Arguments: MQTT's version (3 or 5), host, port (empty: the SDK's own), file of the CA, client id, file of the certificate and of its key. What the client hears
-unasked is a line as well.
+Arguments: MQTT version (3 or 5), host, port (empty for the SDK's default), CA file, client id, certificate file and
+key file. Notifications are also printed, as one line of JSON each.
 """
 
 import json
@@ -24,7 +24,7 @@ saying = threading.Lock()
 
 
 def plain(value):
-    """What is in a response, by the names that its class has."""
+    """Converts a response to JSON values, keyed by the attribute names of its class."""
     if isinstance(value, ModeledClass):
         members = {name: getattr(value, name) for name in value.__slots__}
         return {name: plain(member) for name, member in members.items() if member is not None}
@@ -34,7 +34,7 @@ def plain(value):
 
 
 def say(what, value=None):
-    # Listeners have threads of their own.
+    # Listeners run on their own threads.
     with saying:
         print(json.dumps({what: plain(value)}), flush=True)
 
@@ -131,7 +131,7 @@ def update_job(thing, job, status, details, version):
 version, host, port, ca, client_id, certificate, key = sys.argv[1:]
 server = {"endpoint": host, "port": int(port) if port else None, "ca_filepath": ca, "client_id": client_id}
 streams = []
-# These close when nothing refers to them.
+# Keep references to these, which close when they are garbage-collected.
 connection = None
 client = None
 jobs = None
@@ -175,7 +175,7 @@ def connect():
 
 
 def connect_signed():
-    """By a WebSocket, with keys in place of the certificate."""
+    """Connects over a WebSocket, with Signature Version 4 instead of the certificate."""
     keys = auth.AwsCredentialsProvider.new_static("id", "secret")
     signed = mqtt_connection_builder.websockets_with_default_aws_signing("eu-west-1", keys, **server)
     signed.connect().result(TIMEOUT_S)

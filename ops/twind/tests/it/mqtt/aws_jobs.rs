@@ -21,7 +21,7 @@ fn signed_in(node: &Node, certificate: &Certificate, clean: bool) -> Client {
     client
 }
 
-/// The next message's topic below the thing, and its body.
+/// Returns the next message's subtopic and body.
 fn receive(client: &mut Client) -> (String, Value) {
     let (topic, body, _) = client.hear();
     (topic.strip_prefix("$aws/things/lamp-8/").unwrap().to_owned(), body)

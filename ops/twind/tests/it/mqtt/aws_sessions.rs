@@ -1,4 +1,4 @@
-//! Sessions of AWS's clients, which outlive their connections and the node that served them.
+//! Tests the persistent sessions of AWS clients, which outlive their connections and the node that served them.
 
 use std::process::{Command, Stdio};
 
@@ -13,7 +13,7 @@ use super::certificate::Certificate;
 use super::client::{Client, Packet5};
 use super::standby::two;
 
-/// Signs in as `app`; whether there was a session.
+/// Connects with the client id `app`. Returns the CONNACK's session-present flag and the client.
 fn comes(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) {
     let mut client = Client::connect_as(node, certificate);
     let [present, refused] = client.sign_in_as("app", "", "", clean);
@@ -21,7 +21,7 @@ fn comes(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) 
     (present == 1, client)
 }
 
-/// Hears this delta, which is there or comes.
+/// Asserts that the next message is this delta.
 fn hears(client: &mut Client, delta: &Value) {
     let (heard, body, _) = client.hear();
     assert_eq!((heard, &body["state"]), (topic("lamp-8", "update/delta"), delta));
@@ -42,7 +42,7 @@ fn a_client_goes_on_with_its_subscriptions_also_after_the_node_was_killed() {
     let (is_resumed, mut client) = comes(&node, &certificate, false);
     assert!(is_resumed);
     hears(&mut client, &json!({ "price": 3 }));
-    // Only what it had subscribed to at last.
+    // The session does not include the filter that was unsubscribed.
     client.publish(&topic("lamp-8", "get"), "");
     client.publish(&topic("lamp-8", "get"), "{");
     assert_eq!(client.hear().0, topic("lamp-8", "get/rejected"));
@@ -52,7 +52,7 @@ fn a_client_goes_on_with_its_subscriptions_also_after_the_node_was_killed() {
     hears(&mut client, &json!({ "price": 3 }));
     node.desire("lamp-8", json!({ "price": 4 }));
     hears(&mut client, &json!({ "price": 4 }));
-    // A clean session is none afterwards either, and the session is the client's own.
+    // A clean session discards the stored session and stores none. Each client id has its own session.
     assert!(!comes(&node, &certificate, true).0);
     assert!(!comes(&node, &certificate, false).0);
     assert!(comes(&node, &certificate, false).0, "one without subscriptions is one as well");

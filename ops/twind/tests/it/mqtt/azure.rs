@@ -1,4 +1,4 @@
-//! Azure's SDK works against a node as it does against Azure IoT Hub.
+//! Tests Azure's device SDK for Python against a node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ fn a_device_of_the_sdk_reads_its_twin_and_a_report_that_returned_is_kept() {
     assert_eq!((&twin["desired"]["price"], &twin["reported"]["t"]), (&json!(3), &json!(21.5)));
     assert!(twin["desired"]["$version"].is_u64() && twin["reported"]["$version"].is_u64(), "{twin}");
     assert_eq!(twin["reported"].get("gone"), None);
-    // Too large for a section, too large to be kept at all, and against a rule.
+    // Three invalid reports: too large for a section, far too large, and with a string that is too long.
     let large = vec!["x".repeat(4000); 9];
     assert_eq!(device.try_do(json!(["patch", { "a": large }])), Err("ServiceError".to_owned()));
     let larger = vec!["x".repeat(4000); 50];
@@ -33,7 +33,7 @@ fn a_device_of_the_sdk_reads_its_twin_and_a_report_that_returned_is_kept() {
     let node = node.kill_and_start();
     let reported = node.reported("lamp-7");
     assert_eq!((&reported["t"], reported.get("a")), (&json!(22), None));
-    // The same client goes on where it was.
+    // The same client reconnects and continues.
     device.do_(json!(["patch", { "t": 23 }]));
     assert_eq!(node.reported("lamp-7")["t"], 23);
 }
@@ -72,7 +72,7 @@ fn a_device_hears_what_is_desired_also_what_changed_while_it_or_the_node_was_awa
         }
     };
     assert_eq!(missed.get("old"), Some(&json!(null)), "a removal is told: {missed}");
-    // The SDK subscribes once in its life.
+    // The SDK subscribes only once, so the subscription must survive the restart.
     let node = node.kill_and_start();
     node.desire("lamp-7", json!({ "price": 6 }));
     while device.hears("desired")["price"] != 6 {}
@@ -86,12 +86,12 @@ fn a_token_is_renewed_by_one_reconnect_and_no_change_is_missed() {
     let Some(mut device) = Device::start_renewing(&node, "lamp-7", &key, 130) else { return };
     device.do_(json!(["listen"]));
     device.hears_at_last("connected", &json!(true));
-    // It comes again ten seconds later, and something is desired at every moment of that.
+    // The SDK reconnects with a new token after ten seconds. Keep changing `desired` throughout.
     let is_renewed = AtomicBool::new(false);
     let last = std::thread::scope(|scope| {
         let desiring = scope.spawn(|| {
             let (mut number, begun) = (0, Instant::now());
-            // A test that fails ends as well.
+            // The time limit ends this thread if the test fails.
             while !is_renewed.load(Ordering::Relaxed) && begun.elapsed() < Duration::from_secs(240) {
                 number += 1;
                 node.desire("lamp-7", json!({ "number": number }));
@@ -124,7 +124,7 @@ fn a_device_answers_calls_and_its_messages_are_events() {
     let (status, answer) = call(&node);
     assert_eq!((status, &answer["status"]), (200, &json!(201)), "{answer}");
     assert_eq!(answer["payload"], json!({ "did": "reboot", "with": { "x": 1 } }));
-    // Its SDK would carry out `reboot`.
+    // The SDK would read this method name as `reboot`.
     let more = node.twind.request("POST", "twins/lamp-7/methods/reboot%2Fdry-run", Some(json!({})));
     assert_eq!(more.0, 404, "{}", more.1);
     let mut events = node.events();
@@ -154,7 +154,7 @@ fn the_second_device_of_one_name_takes_the_place_of_the_first() {
     let mut second = Device::start(&node, "lamp-7", &key).unwrap();
     second.do_(json!(["connect"]));
     first.hears_at_last("connected", &json!(false));
-    // It would come again, and again.
+    // Stop the first device, which would keep reconnecting and displacing the second.
     drop(first);
     second.do_(json!(["patch", { "by": 2 }]));
     assert_eq!(node.reported("lamp-7")["by"], 2);

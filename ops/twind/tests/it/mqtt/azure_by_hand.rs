@@ -17,14 +17,14 @@ use super::client::Client;
 const DESIRED: &str = "$iothub/twin/PATCH/properties/desired/#";
 const CALLS: &str = "$iothub/methods/POST/#";
 
-/// A node with a device `lamp-7`, which signs in with a certificate.
+/// Starts a node with the device `lamp-7`, which authenticates with a certificate.
 fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {
     let (node, certificate) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-7"));
     node.register_x509("lamp-7", &certificate);
     (node, certificate)
 }
 
-/// The device's program. Its SDK subscribes once in its life.
+/// Connects as Azure's SDK does, with a persistent session. The SDK does not subscribe again after a reconnect.
 fn comes(node: &Node, certificate: &Certificate) -> Client {
     let mut client = Client::connect_as(node, certificate);
     let signed_in = client.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", false);
@@ -32,7 +32,7 @@ fn comes(node: &Node, certificate: &Certificate) -> Client {
     client
 }
 
-/// A token as the SDKs make them, of a resource that is encoded.
+/// Creates a SAS token as the SDKs do. `resource` must already be URL-encoded.
 pub fn token(key: &str, resource: &str, ends: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &STANDARD.decode(key).unwrap());
     let signature = STANDARD.encode(hmac::sign(&key, format!("{resource}\n{ends}").as_bytes()));
@@ -50,7 +50,7 @@ fn a_token_lets_its_device_in_until_it_ends_however_the_id_is_encoded() {
         Client::connect(&node).sign_in_as(id, &user, &token(&key, resource, ends), true)[1]
     };
     let (past, later) = (1_700_000_000, 4_000_000_000);
-    // Python's SDK, and that for C#.
+    // The encodings of the Python SDK and of the C# SDK.
     for resource in ["hub%2Fdevices%2Ffloor%3A2%3Dlamp%407", "hub%2Fdevices%2Ffloor%253A2%253Dlamp%25407"] {
         assert_eq!(signs_in(resource, later), 0, "{resource}");
     }
@@ -84,7 +84,7 @@ fn a_device_subscribes_to_what_a_hub_documents_and_publishes_nothing_else() {
         (0x32, foreign.clone(), "may not publish to"),
         (0x34, foreign, "QoS 2"),
     ] {
-        // The audit log gathers the refusals of a minute in one line.
+        // Use a new node for each case, because the audit log merges a minute's refusals into one entry.
         let dir = tempfile::tempdir().unwrap();
         let (node, certificate) = node(&dir);
         let mut lamp = comes(&node, &certificate);
@@ -129,7 +129,7 @@ fn what_was_sent_with_qos_0_counts_once_the_device_says_something_and_removals_a
     let mut lamp = comes(&node, &certificate);
     assert_eq!(lamp.subscribe_with(DESIRED, 0), 0);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
-    // Its connection may have died before.
+    // A QoS 0 change is resent, because the connection may have died before it arrived.
     drop(lamp);
     let mut lamp = comes(&node, &certificate);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
@@ -147,12 +147,12 @@ fn what_was_sent_with_qos_0_counts_once_the_device_says_something_and_removals_a
     assert_eq!(patch(&mut lamp), json!({ "c": 2 }), "it has heard all before");
 }
 
-/// This value for each of many properties.
+/// Builds an object of 200 properties, each with this value.
 fn all(value: &Value) -> Value {
     (0..200).map(|number| (format!("k{number}"), value.clone())).collect::<Map<_, _>>().into()
 }
 
-/// A device that has heard of them.
+/// Connects a device, and has it receive 200 desired properties.
 fn hears_all(node: &Node, certificate: &Certificate) -> Client {
     node.desire("lamp-7", all(&json!(1)));
     let mut lamp = comes(node, certificate);
@@ -170,7 +170,7 @@ fn a_device_that_is_there_hears_of_each_removal_however_many_there_are_at_once()
     assert_eq!(patch(&mut lamp), all(&Value::Null));
     node.desire("lamp-7", all(&json!(2)));
     assert_eq!(patch(&mut lamp), all(&json!(2)));
-    // As a whole, and another one close behind.
+    // Replace the whole section, and patch it immediately afterwards.
     assert_eq!(node.twind.request("PUT", "twins/lamp-7", Some(json!({ "desired": { "new": 1 } }))).0, 200);
     node.desire("lamp-7", json!({ "new": 2 }));
     let mut removed = all(&Value::Null);
@@ -203,7 +203,7 @@ fn a_plain_client_of_a_device_takes_nothing_from_its_program() {
     let mut lamp = comes(&node, &certificate);
     assert_eq!((lamp.subscribe(DESIRED), lamp.subscribe(CALLS)), (1, 1));
     drop(lamp);
-    // An operator looks at what the device is to hear.
+    // An operator inspects the device's desired state with a plain client.
     let mut looking = Client::connect_as(&node, &certificate);
     assert_eq!(looking.sign_in("lamp-7", "", true), [0, 0]);
     assert_eq!(looking.subscribe("twins/lamp-7/desired"), 1);
@@ -260,7 +260,7 @@ fn an_object_that_was_made_anew_while_the_device_was_away_keeps_no_member_of_the
     assert_eq!(state, json!({ "wifi": { "ssid": "c" }, "mode": { "day": 1 }, "new": { "x": 1 } }));
 }
 
-/// As the SDKs do it (RFC 7396).
+/// Applies a JSON merge patch (RFC 7396), as the SDKs do.
 fn merge(target: &mut Value, patch: Value) {
     let Value::Object(changes) = patch else {
         *target = patch;
@@ -294,7 +294,7 @@ fn a_message_of_256_kib_becomes_an_event_and_nothing_that_a_hub_takes_is_lost() 
     let large = json!({ "picture": "x".repeat(256 * 1024 - 14) });
     lamp.publish(topic, &large.to_string());
     assert_eq!(body(), large);
-    // More than the numbers of a twin hold exactly.
+    // This integer is beyond the range that a twin stores exactly.
     lamp.publish(topic, r#"{"ns":1766366109123456789}"#);
     assert_eq!(body(), json!({ "ns": 1_766_366_109_123_456_789_u64 }));
 }
@@ -322,7 +322,7 @@ fn a_large_answer_to_a_call_is_given_and_one_that_is_too_large_is_no_success() {
     let answer = answered(&json!("x".repeat(128 * 1024)));
     assert_eq!(answer["status"], 500, "{answer}");
     assert!(answer["payload"].as_str().unwrap().contains("131072"), "{answer}");
-    // So large may the request be as well.
+    // The request's payload has the same limit.
     std::thread::scope(|scope| {
         let called = scope.spawn(|| node.twind.request("POST", "twins/lamp-7/methods/log", body(&log)));
         let (topic, payload, _) = lamp.hear();
@@ -341,7 +341,7 @@ fn a_report_that_was_refused_stands_in_the_audit_log() {
     lamp.publish("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"a b":1}"#);
     node.is_told("messages-refused");
     node.is_told("properties/reported/?$rid=1");
-    // Also within the same minute.
+    // Another device's refusal within the same minute is also audited.
     let key = node.register("lamp-8");
     Client::signed_in(&node, "lamp-8", &key, true).publish("twins/lamp-8/reported", "21.5 C");
     node.is_told("twins/lamp-8/reported");
@@ -351,7 +351,7 @@ fn a_report_that_was_refused_stands_in_the_audit_log() {
 fn a_device_whose_tls_fails_is_counted_and_stands_in_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
-    // A CONNECT, of a device that was set up without TLS.
+    // Send a plaintext CONNECT, like a device that is configured without TLS.
     let mut device = TcpStream::connect((node.host.as_str(), 8883)).unwrap();
     device.write_all(b"\x10\x10\x00\x04MQTT\x04\x02\x00\x3c\x00\x04lamp").unwrap();
     node.is_told("over MQTT: TLS handshake failed");
@@ -439,7 +439,7 @@ fn a_connection_ends_with_the_devices_token_and_when_the_device_is_disabled() {
         let token = token(&key, &format!("{}%2Fdevices%2Flamp-7", node.host), ends);
         (lamp.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", &token, false)[1], lamp)
     };
-    // Where the machine is slow it may have ended before the device comes.
+    // On a slow machine, the token may expire before the device connects.
     if let (0, mut lamp) = comes(now + 20) {
         assert_eq!(lamp.read(), None);
     }

@@ -1,6 +1,7 @@
-// A device of Azure's SDK for Node that does what each line of standard input says, and answers with a line of JSON, as azure_device.py does.
+// A device that uses Azure's SDK for Node. Like azure_device.py, it runs one command per input line, and prints each
+// result as JSON.
 //
-// Arguments: connection string, file of the CA. With BY_WEBSOCKET in its environment it comes so.
+// Arguments: connection string, CA file. If BY_WEBSOCKET is set, the device connects over a WebSocket.
 
 const fs = require("fs");
 const readline = require("readline");

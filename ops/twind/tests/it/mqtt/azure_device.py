@@ -1,7 +1,9 @@
-"""A device of the Azure IoT SDK that does what each line of standard input says, and answers with a line of JSON.
+"""A device that uses Azure's SDK. Runs one command per input line, and prints each result as JSON.
 
-Arguments: connection string, file of the CA; where the device has a certificate, its file and that of its key. What the device hears
-unasked is a line as well. SASTOKEN_TTL is how long its tokens last, in seconds, and with BY_WEBSOCKET it comes so.
+Arguments: connection string, CA file, and optionally a certificate file and its key file. Desired changes, method
+calls and connection changes are also printed, as one line of JSON each.
+
+SASTOKEN_TTL is the lifetime of tokens in seconds. If BY_WEBSOCKET is set, the device connects over a WebSocket.
 """
 
 import json
@@ -16,7 +18,7 @@ saying = threading.Lock()
 
 
 def say(what, value=None):
-    # Handlers have threads of their own.
+    # Handlers run on their own threads.
     with saying:
         print(json.dumps({what: value}), flush=True)
 
@@ -69,7 +71,7 @@ for line in sys.stdin:
     try:
         say("done", verbs[verb](*arguments))
     except Exception as error:
-        # What the service refused comes wrapped.
+        # The SDK wraps the service's errors in a ClientError.
         if type(error) is ClientError and error.__cause__:
             error = error.__cause__
         say("failed", type(error).__name__)

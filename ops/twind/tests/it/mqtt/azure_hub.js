@@ -1,4 +1,5 @@
-// A back office of Azure's SDK for Node that does what each line of standard input says, and answers with a line of JSON, as azure_hub.py does.
+// A back office that uses Azure's service SDK for Node. Like azure_hub.py, it runs one command per input line, and
+// prints each result as JSON.
 //
 // Argument: connection string. NODE_EXTRA_CA_CERTS names the CA.
 
@@ -13,7 +14,7 @@ const jobs = JobClient.fromConnectionString(connection);
 
 const body = async (answer) => (await answer).responseBody;
 
-/** What a twin shows, without the registry that it holds. */
+/** A twin's data, without its reference to the registry client. */
 const plain = ({ deviceId, etag, tags, properties }) => ({ deviceId, etag, tags, properties });
 
 const verbs = {
@@ -51,7 +52,7 @@ const verbs = {
     }
     return ids;
   },
-  /** Rows as they come: what is selected is no twin. */
+  /** Returns a query's raw rows, for projections that are not twins. */
   async ask(text) {
     const query = registry.createQuery(text);
     const rows = [];

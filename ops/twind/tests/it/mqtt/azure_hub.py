@@ -1,4 +1,4 @@
-"""A back office of the Azure IoT SDK that does what each line of standard input says, and answers with a line of JSON.
+"""A back office that uses Azure's service SDK. Runs one command per input line, and prints each result as JSON.
 
 Argument: connection string. REQUESTS_CA_BUNDLE names the CA.
 """

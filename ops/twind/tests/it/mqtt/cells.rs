@@ -1,4 +1,5 @@
-//! Devices of a store in a further cell, which another node leads: each dialect works at any node, and after the store has moved.
+//! Tests devices of a site in a further cell, which another node leads. Each dialect must work at any node, also after
+//! the site has moved.
 
 use std::panic::AssertUnwindSafe;
 
@@ -12,25 +13,26 @@ use super::hub_by_hand::Office;
 use super::standby::three_voters;
 use super::{Node, unused_host};
 
-/// Asks until the answer has one of these statuses: the lead may move at any time, and a node be about to hear of what was made.
+/// Retries a request until the response has one of these statuses. The leader may change at any time, and a node's
+/// replica may lag.
 fn done(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -> Value {
     let ask = || node.twind.request(method, path, Some(body.clone()));
     wait_for(path, ask, |(status, _)| statuses.contains(status)).1
 }
 
-/// Three nodes with a cell `berlin` beside the first, and its store.
+/// Starts three nodes with a second cell `berlin`, which holds the site `store`.
 fn three(dir: &tempfile::TempDir) -> [Node; 3] {
     let host = unused_host();
-    // For back offices of Azure's.
+    // Azure's service SDKs use port 443.
     let https = format!("{host}:443");
     let [first, second, third] = three_voters(dir, host, &["--mqtt-https", &https]);
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
     done(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);
     [first, second, third]
 }
 
-/// Signs in as soon as the node knows who serves the device.
+/// Retries connecting until the device is admitted, which requires the node to know the leader of its cell.
 fn comes(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str)) -> Client {
     let mut client = None;
     let sign_in = || {
@@ -43,7 +45,8 @@ fn comes(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str))
     client.unwrap()
 }
 
-/// Has a dialogue with a node, and again where it breaks off: the lead may move in its midst, and devices then come again.
+/// Runs an exchange with a node, and retries it if it panics. The leader may change midway, and real devices then
+/// reconnect too.
 fn dialogue(what: &str, speak: impl Fn()) {
     let spoken = || std::panic::catch_unwind(AssertUnwindSafe(&speak)).is_ok();
     wait_for(what, spoken, |is_whole| *is_whole);
@@ -54,7 +57,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = three(&dir);
     let certificate = Certificate::new(dir.path(), "thing");
-    // Through each node once: none of them needs to lead anything.
+    // Register through each of the nodes, since any node must accept a registration.
     let key = done(&nodes[2], "POST", "sites/store/mqtt-devices", &json!({"id": "lamp"}), &[200])["key"].clone();
     let key = key.as_str().unwrap().to_owned();
     let hub = done(&nodes[0], "POST", "sites/store/mqtt-devices", &json!({"id": "hub-lamp"}), &[200])["key"].clone();
@@ -74,7 +77,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
             assert_eq!(reported(&nodes[(at + 1) % 3], "lamp"), at);
             assert_eq!(lamp.subscribe("twins/lamp/desired"), 1);
             lamp.hear();
-            // Another one each time: what is desired already is not sent again.
+            // Remove the price first, so that a retry also changes it. An unchanged value is not sent again.
             let price = json!({"desired": {"price": null}});
             done(&nodes[(at + 2) % 3], "PATCH", "twins/lamp", &price, &[200]);
             let price = json!({"desired": {"price": at + 1}});
@@ -105,13 +108,13 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
         });
     }
 
-    // Azure's back offices find devices of all cells, and register them where their policy says.
+    // Azure's service API finds the devices of all cells, and registers new ones in the site of the access policy.
     let office = Office::of_site(&nodes[0], "store");
     let ask = |request: &str, body: &Value| {
         let ask = || office.ask(request, "", &body.to_string());
         wait_for(request, ask, |(status, _)| *status == 200).1
     };
-    // 409: it was made, and the answer was lost.
+    // 409 means that an earlier attempt created the device, but its response was lost.
     let make = || office.ask("PUT /devices/hub-new", "", &json!({"deviceId": "hub-new"}).to_string());
     let (status, made) = wait_for("a device is made", make, |(status, _)| matches!(status, 200 | 409));
     let made = if status == 200 { made } else { ask("GET /devices/hub-new", &Value::Null) };
@@ -130,13 +133,13 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let tagged = ask("POST /devices/query", &json!({"query": "SELECT deviceId FROM devices WHERE tags.bulk = true"}));
     assert_eq!(tagged, json!([{"deviceId": "lamp"}, {"deviceId": "ours"}]));
 
-    // A certificate has one site in the whole cluster, and opens nothing once it is revoked.
+    // A certificate belongs to one site in the whole cluster, and is refused once it is revoked.
     let elsewhere = json!({"id": "other", "certificate": certificate.pem});
     let refused = done(&nodes[0], "POST", "sites/default/aws-things", &elsewhere, &[400, 409, 422]);
     assert!(refused["detail"].as_str().unwrap().contains("store"), "{refused}");
     let sha256 = done(&nodes[2], "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
-    // 404: it was revoked, and the answer was lost.
+    // 404 means that an earlier attempt revoked the certificate, but its response was lost.
     wait_for("revoked", || nodes[2].twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
     wait_for(
         "the node hears of it",
@@ -155,7 +158,7 @@ fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
         made["key"].as_str().unwrap().to_owned()
     };
     let (key, stolen_key) = (register("lamp"), register("stolen"));
-    // A certificate takes the place of a stolen key, and outlives the twin.
+    // A certificate replaces a stolen key, and stays registered when the twin is deleted.
     let (replacing, certificate) = (Certificate::new(dir.path(), "stolen"), Certificate::new(dir.path(), "thing"));
     done(node, "POST", "sites/store/mqtt-devices", &json!({"id": "stolen", "certificate": replacing.pem}), &[200]);
     let thing = json!({"id": "thing", "certificate": certificate.pem});
@@ -168,7 +171,7 @@ fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
             || node.twind.request("DELETE", "twins/stolen", None).0,
             |status| matches!(status, 204 | 404),
         );
-        // A move that meets a long election is cancelled, and asked for again.
+        // A long election cancels the move, so repeat the request.
         let moved = || node.twind.request("PUT", "sites/store", Some(json!({"place": {"cell": cell}}))).1;
         wait_for("the store has moved", moved, |site| {
             site["place"]["cell"] == cell && site["place"]["moving"].is_null()
@@ -192,7 +195,7 @@ fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
     }
 
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
-    // 404: it was revoked, and the answer was lost.
+    // 404 means that an earlier attempt revoked the certificate, but its response was lost.
     wait_for("revoked", || node.twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
     dialogue("the node hears of it", || {
         assert_eq!(answer_to(&|| Client::connect_as(node, &certificate).sign_in_as("any", "", "", true)[1]), 5);

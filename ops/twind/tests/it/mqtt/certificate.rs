@@ -1,4 +1,4 @@
-//! Certificates of devices, as their owners make them.
+//! Generates device certificates and CAs for tests.
 
 use std::path::{Path, PathBuf};
 
@@ -15,12 +15,12 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Signed by itself, with a new key.
+    /// Creates a self-signed certificate with a new key.
     pub fn new(dir: &Path, name: &str) -> Self {
         Self::ending(dir, name, KeyPair::generate().unwrap(), 2035)
     }
 
-    /// Another for the same key, which ends with the beginning of a year.
+    /// Creates another certificate for the same key, which expires at the start of `year`.
     pub fn renewed(&self, dir: &Path, name: &str, year: i32) -> Self {
         Self::ending(dir, name, KeyPair::try_from(self.key.serialize_der()).unwrap(), year)
     }
@@ -38,12 +38,12 @@ impl Certificate {
         Self { pem: certificate.pem(), file, key_file, der: certificate.der().clone(), key }
     }
 
-    /// The SHA-1 by which a hub knows it.
+    /// The SHA-1 thumbprint, by which IoT Hub identifies a certificate.
     pub fn thumbprint(&self) -> String {
         hex(&read_certificate(&self.der).unwrap().thumbprints.sha1).to_uppercase()
     }
 
-    /// For a client of the tests' own.
+    /// The certificate chain and private key, for a rustls client.
     pub fn identity(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         (vec![self.der.clone()], PrivateKeyDer::try_from(self.key.serialize_der()).unwrap())
     }

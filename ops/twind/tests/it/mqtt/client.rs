@@ -1,4 +1,5 @@
-//! An MQTT client that says whatever a test wants said. What it says by itself is 3.1.1; packets of MQTT 5 are given whole.
+//! A raw MQTT client, which can send any bytes. Its helper methods speak MQTT 3.1.1; tests build MQTT 5 packets
+//! themselves.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,7 +15,7 @@ use super::Node;
 use super::certificate::Certificate;
 use super::quic::QuicStream;
 
-/// Longest wait for anything.
+/// Timeout for every read.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 trait Stream: Read + Write {}
@@ -23,7 +24,7 @@ impl<T: Read + Write> Stream for T {}
 
 pub struct Client(Box<dyn Stream>);
 
-/// Within MQTT 5.
+/// An MQTT 5 packet.
 pub type Packet5 = mqtt_proto::v5::Packet;
 
 fn text(text: &str) -> Vec<u8> {
@@ -36,7 +37,7 @@ pub fn trusting(node: &Node) -> ClientConfig {
     twin_transports::tls::client_config(&ca).unwrap()
 }
 
-/// A connection from an address to a port, with the protocol asked for by ALPN.
+/// Opens a TLS connection from the address `from` to a port of the node, and requests `protocol` by ALPN.
 pub fn tls(
     from: Ipv4Addr,
     node: &Node,
@@ -54,17 +55,17 @@ pub fn tls(
 }
 
 impl Client {
-    /// TLS, and no word yet.
+    /// Opens a TLS connection, without sending a CONNECT.
     pub fn connect(node: &Node) -> Self {
         Self::connect_from(Ipv4Addr::LOCALHOST, node)
     }
 
-    /// From an address of its own.
+    /// Opens a TLS connection from this source address.
     pub fn connect_from(from: Ipv4Addr, node: &Node) -> Self {
         Self(Box::new(tls(from, node, trusting(node), (8883, "mqtt"))))
     }
 
-    /// With a certificate.
+    /// Opens a TLS connection with a client certificate.
     pub fn connect_as(node: &Node, certificate: &Certificate) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();
@@ -77,33 +78,33 @@ impl Client {
         Self(Box::new(tls(Ipv4Addr::LOCALHOST, node, config, (8883, "mqtt"))))
     }
 
-    /// By QUIC.
+    /// Opens a QUIC connection.
     pub fn connect_quic(node: &Node) -> Self {
         let ca = std::fs::read_to_string(node.ca_file()).unwrap();
         Self(Box::new(QuicStream::connect(&ca, &node.host)))
     }
 
-    /// At the port that HTTP shares.
+    /// Opens a TLS connection to port 443, which also serves HTTP.
     pub fn connect_at_https(node: &Node) -> Self {
         Self(Box::new(tls(Ipv4Addr::LOCALHOST, node, trusting(node), (443, "mqtt"))))
     }
 
-    /// Signs in; what the CONNACK says.
+    /// Sends a CONNECT, and returns the CONNACK's session-present flag and return code.
     pub fn sign_in(&mut self, user: &str, password: &str, clean: bool) -> [u8; 2] {
         self.sign_in_as("any", user, password, clean)
     }
 
-    /// With a client id.
+    /// Like [`Self::sign_in`], with this client id.
     pub fn sign_in_as(&mut self, id: &str, user: &str, password: &str, clean: bool) -> [u8; 2] {
         self.try_sign_in(id, user, password, clean).unwrap()
     }
 
-    /// With a will, as some firmware sets one.
+    /// Sends a CONNECT with a will for an arbitrary topic, as some firmware does.
     pub fn sign_in_with_will(&mut self, id: &str, user: &str, password: &str) -> [u8; 2] {
         self.sign_in_leaving(("gone", "x"), id, user, password)
     }
 
-    /// With a will of this topic and payload.
+    /// Sends a CONNECT with a will of this topic and payload.
     pub fn sign_in_leaving(&mut self, will: (&str, &str), id: &str, user: &str, password: &str) -> [u8; 2] {
         let will = [text(will.0), text(will.1)].concat();
         let body = [text("MQTT"), vec![4, 0xC6, 0, 60], text(id), will, text(user), text(password)].concat();
@@ -111,7 +112,7 @@ impl Client {
         self.read().unwrap().1.try_into().unwrap()
     }
 
-    /// `None`: the node has closed the connection.
+    /// Like [`Self::sign_in_as`], but returns `None` if the node closes the connection.
     pub fn try_sign_in(&mut self, id: &str, user: &str, password: &str, clean: bool) -> Option<[u8; 2]> {
         let flags = 0xC0 | if clean { 2 } else { 0 };
         let body = [text("MQTT"), vec![4, flags, 0, 60], text(id), text(user), text(password)].concat();
@@ -128,7 +129,7 @@ impl Client {
     }
 
     pub fn write(&mut self, bytes: &[u8]) {
-        // Fails where the node has closed it, which a test sees by reading.
+        // The write fails if the node has closed the connection, which tests detect by reading.
         let _ = self.0.write_all(bytes).and_then(|()| self.0.flush());
     }
 
@@ -143,7 +144,7 @@ impl Client {
         self.write(&[&head, body].concat());
     }
 
-    /// The next packet; `None`: the node has closed the connection.
+    /// Reads the next packet's first byte and body; `None` if the node has closed the connection.
     pub fn read(&mut self) -> Option<(u8, Vec<u8>)> {
         let mut byte = [0];
         match self.0.read_exact(&mut byte).map_err(|error| error.kind()) {
@@ -169,7 +170,7 @@ impl Client {
         self.write(packet.into().encode().unwrap().as_ref());
     }
 
-    /// The next packet of MQTT 5; `None`: the node has closed the connection.
+    /// Reads the next MQTT 5 packet; `None` if the node has closed the connection.
     pub fn read5(&mut self) -> Option<Packet5> {
         let (first, body) = self.read()?;
         let head = if body.len() < 128 {
@@ -180,18 +181,18 @@ impl Client {
         Some(Packet5::decode(&[head, body].concat()).unwrap().unwrap())
     }
 
-    /// With QoS 1, and waits for the PUBACK.
+    /// Publishes with QoS 1, and waits for the PUBACK.
     pub fn publish(&mut self, topic: &str, payload: &str) {
         self.send(0x32, &[text(topic), vec![0, 9], payload.as_bytes().to_vec()].concat());
         assert_eq!(self.read(), Some((0x40, vec![0, 9])));
     }
 
-    /// With QoS 0.
+    /// Publishes with QoS 0.
     pub fn publish_unanswered(&mut self, topic: &str, payload: &str) {
         self.send(0x30, &[text(topic), payload.as_bytes().to_vec()].concat());
     }
 
-    /// With QoS 1; what was granted.
+    /// Subscribes with QoS 1, and returns the SUBACK's return code.
     pub fn subscribe(&mut self, filter: &str) -> u8 {
         self.subscribe_with(filter, 1)
     }
@@ -209,7 +210,8 @@ impl Client {
         assert_eq!(self.read(), Some((0xB0, vec![0, 6])));
     }
 
-    /// Topic, payload and whether it is retained, confirmed. An empty message is null.
+    /// Reads the next PUBLISH, and acknowledges it if it has QoS 1. Returns its topic, payload (null if empty) and
+    /// retain flag.
     pub fn hear(&mut self) -> (String, serde_json::Value, bool) {
         let (first, body) = self.read().unwrap();
         assert_eq!(first & 0xF0, 0x30);

@@ -1,4 +1,4 @@
-//! Devices that come to a node which the others cannot reach.
+//! Tests devices that connect to a node which is partitioned from the others.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
@@ -30,7 +30,7 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
     assert_eq!(answer(&active.twind, "POST", "sites/default/mqtt-devices", Some(device)).0, 200);
     let certificate = Certificate::new(dir.path(), "app");
     let connect = || [Client::connect(active), Client::connect_as(active, &certificate)];
-    // A device with a wrong key, and a client of AWS's shadows with a certificate that is registered for nothing.
+    // A device with a wrong key, and an AWS client with an unregistered certificate.
     let sign_in = |[mut device, mut client]: [Client; 2]| {
         [device.try_sign_in("any", "lamp-7", "wrong", true), client.try_sign_in("app", "", "", true)]
     };
@@ -39,7 +39,7 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
 
     let connected = connect();
     wires.cut(peers[at], PartitionKind::BothWays);
-    // It believes that it leads until a lease is over: that is when it would answer from the past.
+    // The node believes that it leads until its lease expires. In this window it could respond from stale state.
     let answers = sign_in(connected);
     let come_again = |answer: &Option<[u8; 2]>| answer.is_none_or(|answer| answer == [0, 3]);
     assert!(answers.iter().all(come_again), "{answers:?}");

@@ -1,4 +1,4 @@
-//! Back offices that use Azure's service SDKs: `azure-iot-hub` and `azure-iothub`, unmodified, each in a process of its own.
+//! Tests Azure's service SDKs `azure-iot-hub` and `azure-iothub`, which run unmodified in child processes.
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
@@ -21,7 +21,7 @@ use crate::process::twind;
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_hub.py");
 const NODE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_hub.js");
 
-/// A node that back offices reach at port 443.
+/// Starts a node that serves Azure's service API on port 443.
 pub fn node(dir: &Path) -> Node {
     node_with(dir, &[])
 }
@@ -32,14 +32,15 @@ fn node_with(dir: &Path, more: &[&str]) -> Node {
     Node::start_at(dir, host, &[&["--mqtt-https", &https], more].concat())
 }
 
-/// A policy's key.
+/// Creates an Azure access policy, and returns its key.
 pub fn policy(node: &Node, name: &str, more: Value) -> String {
     let mut body = json!({ "name": name, "azureSite": "default" });
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     let make = || {
         let made = node.twind.request("POST", "tokens", Some(body.clone()));
         if matches!(made.0, 503 | 504) {
-            // In an election it may have been made, with a key that nobody got.
+            // During an election the policy may have been created although its key was never returned. Delete it before
+            // retrying.
             answer(&node.twind, "DELETE", &format!("tokens/{name}"), None);
         }
         made
@@ -63,7 +64,7 @@ pub struct BackOffice {
 }
 
 impl BackOffice {
-    /// `None`: there is no SDK here.
+    /// Starts a back office that uses the SDK for Python; `None` if that is not installed.
     pub fn start(node: &Node, policy: &str, key: &str) -> Option<Self> {
         let mut command = Command::new(python_with("azure.iot.hub")?);
         command.arg(SCRIPT).env("REQUESTS_CA_BUNDLE", node.ca_file());
@@ -98,7 +99,8 @@ impl BackOffice {
         self.try_do(command.clone()).unwrap_or_else(|error| panic!("{command}: {error:?}"))
     }
 
-    /// Status and name of what is refused, with the number that stands before the name of some.
+    /// Runs a command that must be refused. Returns the status and the error's name, which for some errors begins with
+    /// a numeric code.
     fn refused(&mut self, command: Value) -> (u64, String) {
         match self.try_do(command.clone()) {
             Err(refused) => {
@@ -139,7 +141,7 @@ fn a_back_office_registers_steers_and_calls_a_device_of_the_sdk() {
     assert!(twin["properties"]["desired"]["$version"].is_u64(), "{twin}");
     assert!(twin["properties"]["desired"]["$metadata"]["price"]["$lastUpdated"].is_string(), "{twin}");
 
-    // The etag of the twin as it was read, and one from before.
+    // The twin's current etag, and a stale one.
     let (etag, before) = (twin["etag"].clone(), json!("1-0-0"));
     assert_eq!(
         office.refused(json!(["update", "lamp-7", {}, { "price": 9 }, before])),
@@ -159,7 +161,7 @@ fn a_back_office_registers_steers_and_calls_a_device_of_the_sdk() {
 
     let shown = office.do_(json!(["get_device", "lamp-7"]));
     assert_eq!(shown["authentication"]["symmetric_key"]["primary_key"], *device_key);
-    // The device's own etag is none of its twin.
+    // A device has its own etag, which is independent of its twin's.
     office.do_(json!(["delete_device", "lamp-7", made["etag"]]));
     for gone in [json!(["get", "lamp-7"]), json!(["get_device", "lamp-7"]), json!(["delete_device", "lamp-7"])] {
         assert_eq!(office.refused(gone), error(404, "DeviceNotFound"));
@@ -187,7 +189,7 @@ fn a_call_waits_for_the_device_and_for_its_answer_as_long_as_the_caller_says() {
     let Some(mut device) = Device::start(&node, "lamp-7", &device_key) else { return };
     let mut other = BackOffice::start(&node, "office", &key).unwrap();
     let calling = std::thread::spawn(move || (office.do_(json!(["call", "lamp-7", "m", null, 60, 120])), office));
-    // At once where nobody asks to wait, and as late as Azure has it.
+    // Without a connect timeout the call fails at once, even with the longest response timeout that Azure allows.
     for longest in [Value::Null, json!(3600)] {
         let refused = other.refused(json!(["call", "lamp-7", "m", null, longest]));
         assert_eq!((refused, calling.is_finished()), (error(404, "404103 DeviceNotOnline"), false));
@@ -244,7 +246,7 @@ fn who_has_no_policy_or_one_without_the_right_is_refused_and_told_of() {
     assert_eq!(node.twind.request("DELETE", "tokens/steers", None).0, 204);
     let after_its_end = Instant::now() + Duration::from_secs(1);
     std::thread::sleep(after_its_end.saturating_duration_since(Instant::now()));
-    // Revoked, ended, another's key, a token that is shown, and none of these.
+    // A revoked policy, an expired one, another policy's key, the name of a bearer token, and an unknown name.
     for (name, key) in [("steers", &steers), ("ends", &ends), ("reads", &steers), ("admin", &reads), ("nobody", &reads)]
     {
         let mut office = BackOffice::start(&node, name, key).unwrap();
@@ -321,7 +323,7 @@ fn a_standby_serves_back_offices_through_the_active_node() {
     let answer = ask(&standby, "/api/v1/twins/lamp-7", token.as_str().unwrap());
     assert_eq!(answer.0, 404, "{}", answer.1);
     active.twind.kill();
-    // The SDK would try for long.
+    // Send the request directly, because the SDK would retry for a long time.
     let read = || ask(&standby, "/twins/lamp-7", token.as_str().unwrap());
     let (_, body) = wait_for("the standby responds with 503", read, |(status, _)| *status == 503);
     assert!(body["Message"].as_str().unwrap().contains("ErrorCode:ServiceUnavailable;"), "{body}");
@@ -386,14 +388,14 @@ fn a_device_keeps_the_keys_that_it_had_at_its_hub_until_it_is_given_others() {
     };
     let refused = Err("CredentialError".to_owned());
     assert_eq!((connects(&node, first), connects(&node, second)), (Ok(()), refused.clone()));
-    // Only the way to its hub is another: it signs for that as before.
+    // The device connects to the node as its gateway, and still signs its tokens for its former hub.
     let mut device = Device::start_behind(&node, "old.azure-devices.net", "lamp-7", first).unwrap();
     device.do_(json!(["patch", { "t": 1 }]));
     assert_eq!(node.reported("lamp-7")["t"], 1);
     drop(device);
     office.do_(json!(["update_device", "lamp-7", "*", second]));
     assert_eq!((connects(&node, first), connects(&node, second)), (refused.clone(), Ok(())));
-    // Disabled it keeps them, and is let in again once it is enabled.
+    // A disabled device keeps its keys, and can connect again once it is enabled.
     office.do_(json!(["update_device", "lamp-7", "*", second, "disabled"]));
     assert_eq!(
         (connects(&node, second), &office.do_(json!(["get_device", "lamp-7"]))["status"]),
@@ -401,7 +403,7 @@ fn a_device_keeps_the_keys_that_it_had_at_its_hub_until_it_is_given_others() {
     );
     office.do_(json!(["update_device", "lamp-7", "*", second]));
     assert_eq!(connects(&node, second), Ok(()));
-    // They go with the device.
+    // Deleting the device deletes its keys.
     office.do_(json!(["delete_device", "lamp-7"]));
     let made = office.do_(json!(["create", "lamp-7"]));
     assert_ne!(made["authentication"]["symmetric_key"]["primary_key"], second);
@@ -419,7 +421,7 @@ fn what_would_not_be_kept_is_refused() {
         assert_eq!(office.refused(bad), invalid);
     }
     assert_eq!(node.twind.request("GET", "twins/a", None).0, 404);
-    // A twin that was imported, or is behind a gateway, has a key once it is asked for.
+    // A twin without MQTT credentials, such as one behind a gateway, gets a key when an update requests one.
     assert_eq!(node.twind.request("PUT", "twins/old", Some(json!({}))).0, 201);
     let old = office.do_(json!(["get_device", "old"]));
     assert_eq!(old["authentication"]["type"], "none");
@@ -452,7 +454,7 @@ fn a_device_with_a_certificate_is_shown_with_it_until_it_is_given_keys() {
     let given = office.do_(json!(["update_device", "lamp-7", shown["etag"], null]));
     let own = given["authentication"]["symmetric_key"]["primary_key"].as_str().unwrap();
     assert_eq!((signs_in(), Client::connect(&node).sign_in("lamp-7", own, true)[1]), (5, 0));
-    // By the thumbprint, as a hub registers it.
+    // Register a certificate by its thumbprint, as in IoT Hub.
     let made = office.do_(json!(["create_x509", "lamp-8", certificate.thumbprint()]));
     assert_eq!(made["authentication"]["x509_thumbprint"]["primary_thumbprint"], certificate.thumbprint());
     assert_eq!(Client::connect_as(&node, &certificate).sign_in("lamp-8", "", true), [0, 0]);
@@ -468,7 +470,7 @@ fn a_registration_that_was_cut_off_is_ended_by_the_same_request() {
     let key = policy(&node, "office", json!({ "scope": "operate" }));
     let Some(mut office) = BackOffice::start(&node, "office", &key) else { return };
     let (own, other) = ("Zmlyc3Qga2V5IG9mIGEgaHVi", "c2Vjb25kIGtleSBvZiBhIGh1Yg==");
-    // What is left of one: a device without its own key.
+    // An interrupted registration leaves a device without its imported key.
     node.register("lamp-7");
     for _ in 0..2 {
         let made = office.do_(json!(["create", "lamp-7", own]));

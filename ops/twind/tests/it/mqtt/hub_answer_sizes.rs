@@ -1,4 +1,4 @@
-//! Queries on Azure's port have the same bounds as those of the admin REST.
+//! Tests that queries on Azure's port have the same size limits as those of the REST API.
 
 use serde_json::json;
 

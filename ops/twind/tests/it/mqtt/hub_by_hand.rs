@@ -1,4 +1,4 @@
-//! Requests as Azure's service SDKs for C#, Java and Node send them.
+//! Sends raw HTTP requests in the forms that Azure's service SDKs for C#, Java and Node use.
 
 use serde_json::{Value, json};
 use twin_node_harness::http::Request;
@@ -9,10 +9,10 @@ use super::azure_by_hand::token;
 use super::client::Client;
 use super::hub::{node, policy, send};
 
-/// Later than any test runs, in Unix seconds.
+/// An expiry time far in the future, in Unix seconds.
 const ENDS: u64 = 4_000_000_000;
 
-/// A back office that may do all.
+/// A back office that sends raw requests, signed with an access policy.
 pub struct Office<'a> {
     node: &'a Node,
     token: String,
@@ -23,13 +23,13 @@ impl<'a> Office<'a> {
         Self::of_site(node, "default")
     }
 
-    /// Creates a back office that registers devices in another site.
+    /// Creates a back office with the scope `operate`, which registers devices in this site.
     pub fn of_site(node: &'a Node, site: &str) -> Self {
         let key = policy(node, "office", json!({ "scope": "operate", "azureSite": site }));
         Self { node, token: format!("{}&skn=office", token(&key, &node.host, ENDS)) }
     }
 
-    /// Sends a request with a line more in its head; status and body.
+    /// Sends a request with additional header lines, and returns status and body.
     pub fn ask(&self, request: &str, header: &str, body: &str) -> (u16, Value) {
         let separator = if request.contains('?') { '&' } else { '?' };
         let request = Request::to_host("x", format!("{request}{separator}api-version=2021-04-12"));
@@ -44,7 +44,7 @@ impl<'a> Office<'a> {
         made
     }
 
-    /// The device's program, with what it adds to its user name.
+    /// Connects the registered device `made`, with `more` appended to its user name.
     fn comes(&self, made: &Value, more: &str) -> Client {
         let (id, key) = (made["deviceId"].as_str().unwrap(), &made["authentication"]["symmetricKey"]["primaryKey"]);
         let token = token(key.as_str().unwrap(), &format!("{}%2Fdevices%2F{id}", self.node.host), ENDS);
@@ -104,7 +104,7 @@ fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
     let latest = node.twind.request("GET", "twins/lamp-7/history", None).1["history"][2].clone();
     assert_eq!(latest["by"], json!({ "policy": "office" }), "{latest}");
     assert_eq!(latest["desired"]["before"], json!({ "restart": true }));
-    // Here it is asked for.
+    // The native REST API writes an unchanged value again only with `again=true`.
     let desire = |query: &str| {
         let patch = Some(json!({ "desired": { "restart": true } }));
         let (status, twin) = node.twind.request("PATCH", &format!("twins/lamp-7{query}"), patch);
@@ -147,7 +147,7 @@ fn a_call_has_the_payload_that_was_written_or_none() {
         let call = format!(r#"{{"methodName":"m","unknown":1{payload}}}"#);
         let job = format!(r#"{{"type":"scheduleDeviceMethod","queryCondition":"*","cloudToDeviceMethod":{call}}}"#);
         let request = format!("PUT /jobs/v2/{}", jobs.next().unwrap());
-        // Sent again, it is the same job.
+        // Repeating the request does not create a second job.
         for _ in 0..2 {
             let (status, made) = office.ask(&request, "", &job);
             assert_eq!(status, 200, "{made}");
@@ -270,7 +270,7 @@ fn a_bulk_request_creates_updates_and_deletes_devices_and_names_those_that_faile
     assert_eq!(twin["properties"]["desired"]["price"], 3);
     assert!(disabled["status"] == "disabled" && disabled["statusReason"] == "new", "{disabled}");
 
-    // As Azure IoT Explorer deletes.
+    // Azure IoT Explorer deletes devices with this request.
     let delete = |id: &str, etag: &str| json!({ "id": id, "importMode": "deleteIfMatchEtag", "etag": etag });
     let (_, result) = bulk(json!([delete("a", "*"), delete("b", "stale")]));
     assert_eq!(result["errors"][0]["errorCode"], "PreconditionFailed", "{result}");

@@ -1,4 +1,4 @@
-//! Fleets that come with what their hub exported.
+//! Tests importing devices from an IoT Hub's bulk export.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
@@ -58,13 +58,13 @@ fn devices_sign_in_with_what_they_had_at_their_hub_and_those_that_cannot_are_nam
     let has_way_out =
         |result: &Value| result["lockedOut"].as_str().is_some_and(|why| why.contains("give the device a key"));
     assert!(results[3..].iter().all(has_way_out) && !has_way_out(&results[2]), "{results:?}");
-    // The first refusal of a minute is logged in words.
+    // The audit log has the details of only the first refusal in a minute.
     assert_eq!(sign_in(&node, "valve-3", FIRST), 5);
     node.is_told("the device is disabled");
     assert_eq!((sign_in(&node, "valve-1", FIRST), sign_in(&node, "valve-1", SECOND)), (0, 0));
     let shows = |certificate: &Certificate| Client::connect_as(&node, certificate).sign_in("valve-2", "", true)[1];
     assert_eq!((shows(&own), shows(&other), sign_in(&node, "valve-5", "AAAA")), (0, 5, 5));
-    // Its keys were kept.
+    // The disabled device's keys were imported too.
     let enabled = json!({ "id": "valve-3", "status": "enabled" });
     let (status, device) = node.twind.request("POST", "sites/default/mqtt-devices", Some(enabled));
     assert_eq!((status, &device["key"], &device["status"]), (200, &json!(FIRST), &json!("enabled")));
@@ -90,7 +90,7 @@ fn a_certificate_takes_the_place_of_all_keys_and_no_import_brings_them_back() {
     assert_eq!((&result["status"], result.get("lockedOut")), (&json!(200), None));
     assert_eq!((sign_in(&node, "lamp-7", FIRST), sign_in(&node, "lamp-7", SECOND)), (5, 5));
     assert_eq!(Client::connect_as(&node, &certificate).sign_in("lamp-7", "", true), [0, 0]);
-    // Nobody is shown a key that would not let it in.
+    // The response shows no key, because no key would be accepted.
     let (_, device) = node.twind.request("POST", "sites/default/mqtt-devices", Some(json!({ "id": "lamp-7" })));
     assert!(device.get("key").is_none() && device["certificateSha256"].is_string(), "{device}");
 }

@@ -1,4 +1,4 @@
-//! Scheduled jobs, by Azure's service SDKs for Python and Node.
+//! Tests scheduled jobs with Azure's service SDKs for Python and Node.
 
 use std::cell::RefCell;
 
@@ -62,7 +62,7 @@ fn the_sdk_for_node_schedules_a_method_and_reads_what_each_device_answered() {
     let Some(mut device) = Device::start(&node, "lamp", &node.register("lamp")) else { return };
     device.do_(json!(["take_calls"]));
     device.do_(json!(["patch", { "t": 1 }]));
-    // The device subscribes behind its answer.
+    // The device may subscribe to calls only after its script has responded, so retry.
     let call = || node.twind.request("POST", "twins/lamp/methods/reboot", Some(json!({})));
     wait_for("it answers", call, |(status, _)| *status == 200);
     let counts =

@@ -1,4 +1,4 @@
-//! Lock-outs of devices, and the end of stolen keys.
+//! Tests disabling devices and invalidating stolen keys.
 
 use serde_json::json;
 use twin_node_harness::http::Request;

@@ -1,4 +1,4 @@
-//! Devices that speak MQTT to a node's process.
+//! Tests of MQTT devices against a real `twind` process.
 
 mod after_restore;
 mod aws;
@@ -40,14 +40,14 @@ use twin_testkit::blocking::wait_for;
 use crate::process::Twind;
 use certificate::Certificate;
 
-/// A node with an address of its own, since Azure's SDK knows one port only.
+/// A node with its own loopback address, since Azure's SDK connects only to the standard port.
 pub struct Node {
     pub twind: Twind,
     pub host: String,
     dir: std::path::PathBuf,
 }
 
-/// Of this process, and of others that run now.
+/// Returns a loopback address that neither this process nor a concurrent test process uses.
 fn unused_host() -> String {
     static LAST: AtomicU8 = AtomicU8::new(0);
     let (process, number) = (std::process::id(), LAST.fetch_add(1, Ordering::Relaxed));
@@ -59,7 +59,7 @@ impl Node {
         Self::start_at(dir, unused_host(), &[])
     }
 
-    /// With more flags.
+    /// Starts a node with additional flags.
     pub fn start_with(dir: &Path, more: &[&str]) -> Self {
         Self::start_at(dir, unused_host(), more)
     }
@@ -70,14 +70,14 @@ impl Node {
         Self { twind, host, dir: dir.to_owned() }
     }
 
-    /// Ends without a word, and starts again.
+    /// Kills the node and restarts it with the same address and directory.
     pub fn kill_and_start(self) -> Self {
         let Self { twind, host, dir } = self;
         twind.kill();
         Self::start_at(&dir, host, &[])
     }
 
-    /// Registers a device; its key.
+    /// Registers a device and returns its key.
     pub fn register(&self, device: &str) -> String {
         let (status, body) = self.twind.request("POST", "sites/default/mqtt-devices", Some(json!({ "id": device })));
         assert_eq!(status, 200, "{body}");
@@ -91,7 +91,7 @@ impl Node {
         assert_eq!((status, body.get("key")), (200, None), "{body}");
     }
 
-    /// Lets a certificate touch a thing, and maybe all of the site.
+    /// Grants a certificate access to a thing, or to all things of the site. Returns the certificate's SHA-256.
     pub fn grant_thing_access(&self, thing: &str, certificate: &Certificate, all_things: bool) -> String {
         let body = json!({ "id": thing, "certificate": certificate.pem, "allThings": all_things });
         let (status, body) = self.twind.request("POST", "sites/default/aws-things", Some(body));
@@ -99,7 +99,7 @@ impl Node {
         body["certificateSha256"].as_str().unwrap().to_owned()
     }
 
-    /// Imports documents, each a line, with this token; the results.
+    /// Imports documents as NDJSON with this token, and returns one result per document.
     pub fn import(&self, token: &str, documents: &[serde_json::Value]) -> Vec<serde_json::Value> {
         let lines: Vec<String> = documents.iter().map(serde_json::Value::to_string).collect();
         let answer = self
@@ -132,7 +132,8 @@ impl Node {
         assert_eq!(status, 200, "{body}");
     }
 
-    /// Waits until the audit log's series of security has this: requests do not wait for its lines.
+    /// Waits until the security audit log contains this text. Requests do not wait for their audit entries to be
+    /// written.
     pub fn is_told(&self, what: &str) {
         let read = || self.twind.request("GET", "audit?kind=security", None).1.to_string();
         wait_for(what, read, |audit| audit.contains(what));

@@ -1,4 +1,4 @@
-//! The clients that come with mosquitto, as they are installed.
+//! Tests with the installed `mosquitto_pub` and `mosquitto_sub`.
 
 use std::process::{Command, Stdio};
 

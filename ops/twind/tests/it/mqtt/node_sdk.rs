@@ -1,4 +1,5 @@
-//! Azure's SDKs for Node: a device's subscribes with QoS 0 and asks for its twin before it listens, unlike that for Python.
+//! Tests Azure's SDKs for Node. Unlike the Python SDK, the device SDK subscribes with QoS 0, and reads its twin before
+//! it subscribes to changes.
 
 use serde_json::json;
 use twin_testkit::blocking::wait_for;
@@ -24,7 +25,8 @@ fn a_device_of_the_sdk_for_node_reports_hears_and_answers_also_after_the_node_wa
     node.desire("lamp-7", json!({ "price": 4 }));
     while device.hears("desired")["price"] != 4 {}
     device.do_(json!(["take_calls", "reboot"]));
-    // It subscribes behind the answer, and comes again by itself.
+    // Retry the call: the SDK subscribes only after the script has responded, and reconnects by itself after the
+    // restart.
     let call = |node: &Node| {
         let call = || node.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({ "payload": { "x": 1 } })));
         wait_for("it answers", call, |(status, _)| *status != 409)
@@ -61,7 +63,7 @@ fn a_back_office_of_the_sdk_for_node_registers_steers_and_calls() {
     node.register("lamp-8");
     node.register("lamp-9");
     assert_eq!(office.do_(json!(["query", "SELECT * FROM devices", 2])), json!(["lamp-7", "lamp-8", "lamp-9"]));
-    // As IoT Explorer lists devices, and the first query of Azure's manual that counts.
+    // The query with which IoT Explorer lists devices, and then the first `COUNT` example of Azure's documentation.
     let explorer = "\n    SELECT deviceId as DeviceId,\n    status as Status,\n    lastActivityTime as LastActivityTime,\n    \
                     statusUpdatedTime as StatusUpdatedTime,\n    authenticationType as AuthenticationType,\n    \
                     cloudToDeviceMessageCount as CloudToDeviceMessageCount,\n    connectionState as ConnectionState,\n    \

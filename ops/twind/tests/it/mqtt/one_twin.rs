@@ -1,4 +1,5 @@
-//! Tests a single twin from all sides: the gateway SDK, the REST, Azure's back office and device, and a client of AWS's shadows.
+//! Tests one twin through all interfaces: the gateway SDK, the REST API, Azure's service and device SDKs, and AWS's
+//! SDK.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::hub::{BackOffice, node, policy};
 use super::sdk::Device;
 use crate::raw_gateway::{credentials, quic_addr};
 
-/// Longest wait for anything.
+/// Timeout for every wait.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct All {
@@ -26,7 +27,8 @@ struct All {
 }
 
 impl All {
-    /// The REST, Azure and gateways read this, and the client of AWS's shadows hears of it.
+    /// Asserts that the gateway, the REST API and Azure's back office read this value, and that the AWS client is
+    /// notified of it.
     async fn see(&mut self, section: &str, value: &Value) {
         let view = timeout(TIMEOUT, self.gateway.get(&self.lamp)).await.unwrap().unwrap();
         let seen = if section == "desired" { view.desired() } else { view.reported() };
@@ -62,7 +64,7 @@ async fn a_change_through_any_way_is_seen_by_all_others() {
     let (gateway, lamp) = (Gateway::open(options).unwrap(), TwinId::new("lamp").unwrap());
     let mut all = All { node, gateway, office, aws, lamp };
 
-    // While a gateway serves the device.
+    // First, a gateway serves the device.
     let reported = all.gateway.report(&all.lamp, &json!({ "by": "gateway" })).await.unwrap();
     timeout(TIMEOUT, reported.acked()).await.unwrap().unwrap();
     all.see("reported", &json!("gateway")).await;
@@ -71,7 +73,7 @@ async fn a_change_through_any_way_is_seen_by_all_others() {
     let heard = async { while all.gateway.desired().recv().await.unwrap().twin != all.lamp {} };
     timeout(TIMEOUT, heard).await.unwrap();
 
-    // While it speaks for itself.
+    // Then the device connects directly.
     let mut device = Device::start(&all.node, "lamp", &device_key).unwrap();
     block_in_place(|| {
         device.do_(json!(["listen"]));

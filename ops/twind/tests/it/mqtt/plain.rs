@@ -1,4 +1,4 @@
-//! Any MQTT client, on our own topics.
+//! Tests the plain dialect, with topics below `twins/{id}/`.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
@@ -21,7 +21,7 @@ fn a_plain_client_reports_and_hears_the_current_desired_state_on_subscribing() {
     assert_eq!(client.hear(), desired(3, true));
     node.desire("lamp-7", json!({ "price": 4 }));
     assert_eq!(client.hear(), desired(4, false));
-    // It has confirmed what it heard, so a later connection of the same session gets only what is new.
+    // The client has acknowledged these changes, so a later connection of the same session gets only newer ones.
     let delivered = |node: &Node| node.twin("lamp-7")["convergence"]["/price"]["state"] == "delivered";
     while !delivered(&node) {
         std::thread::sleep(std::time::Duration::from_millis(20));
@@ -52,7 +52,7 @@ fn what_is_refused_is_told_and_changes_nothing() {
     }
     client.publish("twins/lamp-7/reported", r#"{"a":1}"#);
     assert_eq!(node.reported("lamp-7")["a"], 1);
-    // Another device's topic ends the connection, and so does a QoS that is not offered.
+    // Publishing to another device's topic closes the connection, and so does QoS 2.
     client.send(0x30, &[&[0, 21][..], b"twins/lamp-8/reported", b"{}"].concat());
     assert_eq!(client.read(), None);
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
@@ -69,7 +69,7 @@ fn the_audit_log_has_what_a_device_may_not_do() {
         (0x30, [&*other, b"{}"].concat(), "may not publish to"),
         (0x34, [&*own, &[0, 1], b"{}"].concat(), "QoS 2"),
     ] {
-        // The audit log gathers the refusals of a minute in one line.
+        // Use a new node for each case, because the audit log merges a minute's refusals into one entry.
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path());
         let key = node.register("lamp-7");
@@ -139,7 +139,7 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
     leaving.publish(reported, r#"{"online":true}"#);
     leaving.send(0xE0, &[]);
     assert_eq!(leaving.read(), None);
-    // Lost with its connection, as a cable that is pulled.
+    // Dropping the client closes the connection without a DISCONNECT.
     assert_eq!(sign_in("twins/lamp-7/events/gone", r#"{"from":"hall"}"#).0, [0, 0]);
     let gone = events.find(|event| event["name"] == "gone").unwrap();
     assert_eq!(gone["payload"], json!({ "from": "hall" }));
@@ -151,7 +151,7 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
     wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
-/// A device that has reported that it is online, and whose will is that it is not.
+/// Connects a device that reports `online: true`, and whose will reports `online: false`.
 fn online(node: &Node, device: &str) -> Client {
     let (key, topic) = (node.register(device), format!("twins/{device}/reported"));
     let mut client = Client::connect(node);
@@ -210,7 +210,7 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     let (key, mut events) = (node.register("lamp-7"), node.events());
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     let topic = "twins/lamp-7/events/log";
-    // Besides the text there are the fixed header, the topic with its length, the packet's number, and quotes.
+    // Subtract the fixed header, the topic with its length, the packet id, and the JSON quotes.
     let room = 272 * 1024 - (4 + 2 + topic.len() + 2 + 2);
     client.publish(topic, &json!("x".repeat(room)).to_string());
     let event = events.find(|event| event["name"] == "log").unwrap();

@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use super::Node;
 use super::client::Client;
 
-/// Longest wait for anything.
+/// Timeout for connecting and reading.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The one stream of a connection.
+/// A blocking wrapper for the single stream of a QUIC connection.
 pub struct QuicStream {
     send: SendStream,
     recv: RecvStream,
@@ -69,7 +69,7 @@ fn a_device_speaks_mqtt_over_quic_on_the_port_of_the_same_number() {
     node.desire("lamp-7", json!({ "price": 3 }));
     let mut client = Client::connect_quic(&node);
     assert_eq!(client.sign_in("lamp-7", &key, true), [0, 0]);
-    // Larger than what QUIC has under way at once, with what comes after.
+    // Together, these messages exceed QUIC's flow control window.
     let large = json!({ "a": vec!["x".repeat(4000); 8] }).to_string();
     for _ in 0..4 {
         client.publish("twins/lamp-7/events/e", &large);
@@ -79,11 +79,11 @@ fn a_device_speaks_mqtt_over_quic_on_the_port_of_the_same_number() {
     assert_eq!(client.subscribe("twins/lamp-7/desired"), 1);
     assert_eq!(client.hear().1, json!({ "price": 3 }));
     assert_eq!(Client::connect_quic(&node).sign_in("lamp-7", "wrong", true), [0, 5]);
-    // By TCP it is the same device.
+    // A TCP connection of the same device replaces the QUIC connection.
     let mut by_tcp = Client::signed_in(&node, "lamp-7", &key, true);
     assert_eq!(client.read(), None);
     by_tcp.publish("twins/lamp-7/reported", r#"{"t":22}"#);
-    // A node that was killed says so to those who ask its successor.
+    // After a restart, the node answers packets of the old connection with a stateless reset.
     let mut client = Client::connect_quic(&node);
     assert_eq!(client.sign_in("lamp-7", &key, true), [0, 0]);
     let node = node.kill_and_start();
@@ -103,7 +103,7 @@ fn a_crowd_that_opens_no_stream_keeps_no_device_out() {
     tls.alpn_protocols = vec![b"mqtt".to_vec()];
     let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
     let addr = SocketAddr::new(node.host.parse().unwrap(), 8883);
-    // More than are kept.
+    // Open more connections than the limit for unauthenticated ones.
     let crowd: Vec<Connection> = runtime.block_on(async {
         let endpoint = Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
         let mut crowd = Vec::new();

@@ -1,4 +1,5 @@
-//! Telemetry of each kind of device opens a rule's alarm and fills a series, and a device that dies is offline.
+//! Tests that telemetry from each kind of device opens a rule's alarm and fills a series, and that a dead device is
+//! shown as offline.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,5 @@
-//! The unmodified SDKs `azure-iot-device` and `awsiotsdk` for Python and `azure-iot-device` for Node, each in a process of its own.
+//! Runs the unmodified SDKs in child processes: `azure-iot-device` and `awsiotsdk` for Python, and `azure-iot-device`
+//! for Node.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, Command, Stdio};
@@ -15,10 +16,11 @@ use super::certificate::Certificate;
 const AZURE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_device.py");
 const AZURE_NODE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_device.js");
 const AWS_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/aws_client.py");
-/// Longest wait for anything.
+/// Timeout for every line from the SDK's process.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The Python that has a module of Azure's SDKs: `TWINMESH_AZURE_PYTHON`, or the one of this machine. `None`: there is none, which is said.
+/// The Python interpreter for Azure's SDKs: `TWINMESH_AZURE_PYTHON`, or else `python3`. If it lacks `module`, reports
+/// the test as skipped and returns `None`.
 pub fn python_with(module: &str) -> Option<String> {
     python("TWINMESH_AZURE_PYTHON", module, "Azure's SDK")
 }
@@ -33,7 +35,8 @@ fn python(variable: &str, module: &str, sdk: &str) -> Option<String> {
     Some(python)
 }
 
-/// Node.js with a package of Azure's SDKs, of the folder `TWINMESH_AZURE_NODE` or of wherever Node looks. `None`: there is none, which is said.
+/// A Node.js command that finds packages in `TWINMESH_AZURE_NODE`, or else in Node's default paths. If `package` is
+/// missing, reports the test as skipped and returns `None`.
 pub fn node_js_with(package: &str) -> Option<Command> {
     let node = || {
         let mut command = Command::new("node");
@@ -58,17 +61,17 @@ pub struct Device {
 }
 
 impl Device {
-    /// `None`: there is no SDK here.
+    /// Starts a device that uses Azure's SDK for Python; `None` if that is not installed.
     pub fn start(node: &Node, id: &str, key: &str) -> Option<Self> {
         Self::start_with(node, &format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host), None)
     }
 
-    /// With a certificate in place of a key.
+    /// Starts a device that authenticates with a certificate instead of a key.
     pub fn start_x509(node: &Node, id: &str, certificate: &Certificate) -> Option<Self> {
         Self::start_with(node, &format!("HostName={};DeviceId={id};x509=true", node.host), Some(certificate))
     }
 
-    /// Starts a device that uses the node as the gateway of its hub.
+    /// Starts a device that is configured for `hub`, with the node as its `GatewayHostName`.
     pub fn start_behind(node: &Node, hub: &str, id: &str, key: &str) -> Option<Self> {
         let connection = format!("HostName={hub};DeviceId={id};SharedAccessKey={key};GatewayHostName={}", node.host);
         Self::start_with(node, &connection, None)
@@ -82,7 +85,7 @@ impl Device {
         Some(Self::run(command))
     }
 
-    /// Starts a device that comes by a WebSocket to the port of HTTPS.
+    /// Starts a device that connects over a WebSocket to port 443.
     pub fn start_by_websocket(node: &Node, id: &str, key: &str) -> Option<Self> {
         let mut command = Command::new(python_with("azure.iot.device")?);
         let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host);
@@ -90,7 +93,7 @@ impl Device {
         Some(Self::run(command))
     }
 
-    /// Starts a device of the SDK for Node that comes by a WebSocket.
+    /// Starts a device that uses the SDK for Node.js over a WebSocket.
     pub fn start_node_by_websocket(node: &Node, id: &str, key: &str) -> Option<Self> {
         let mut command = node_js_with("azure-iot-device-mqtt")?;
         let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host);
@@ -113,7 +116,7 @@ impl Device {
         Some(Self::run(command))
     }
 
-    /// A client of AWS's shadows that speaks this version of MQTT, to this port or that which it has built in.
+    /// Starts an AWS client with this MQTT version. Without a port, it uses the SDK's default.
     pub fn start_aws(node: &Node, version: u8, port: Option<u16>, id: &str, certificate: &Certificate) -> Option<Self> {
         let mut command = Command::new(python("TWINMESH_AWS_PYTHON", "awsiot", "AWS's SDK")?);
         let port = port.map_or_else(String::new, |port| port.to_string());
@@ -151,7 +154,7 @@ impl Device {
         self.try_do(command.clone()).unwrap_or_else(|error| panic!("{command}: {error}"))
     }
 
-    /// The next thing of this kind that it hears, or has heard.
+    /// Returns the oldest unread event of this kind, and waits for one if necessary.
     pub fn hears(&mut self, what: &str) -> Value {
         loop {
             if let Some(at) = self.heard.iter().position(|line| line.get(what).is_some()) {
@@ -161,7 +164,7 @@ impl Device {
         }
     }
 
-    /// Waits until it hears this, whatever comes before.
+    /// Skips events of this kind until one has this value.
     pub fn hears_at_last(&mut self, what: &str, value: &Value) {
         while self.hears(what) != *value {}
     }

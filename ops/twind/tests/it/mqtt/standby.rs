@@ -1,4 +1,4 @@
-//! Devices that come to a node which is not the active one.
+//! Tests devices that connect to a standby.
 
 use std::cell::RefCell;
 use std::net::Ipv4Addr;
@@ -12,7 +12,7 @@ use super::client::Client;
 use super::{Node, unused_host};
 use crate::cluster::three::{answer, free_udp};
 
-/// The founder of a cluster, which has the only vote, and a node with a copy.
+/// Starts a cluster of two nodes: the founder, which is the only voter, and a learner.
 pub fn two(dir: &tempfile::TempDir) -> (Node, Node) {
     let (at, own) = (free_udp().to_string(), free_udp().to_string());
     let active = Node::start_with(&dir.path().join("n1"), &["--node-name", "n1", "--peer", &at]);
@@ -20,7 +20,7 @@ pub fn two(dir: &tempfile::TempDir) -> (Node, Node) {
     (active, standby)
 }
 
-/// Three nodes that all vote. The first is the active one, and has this host and these flags.
+/// Starts three voters. The first is the active node, and has this host and these flags.
 pub fn three_voters(dir: &tempfile::TempDir, host: String, more: &[&str]) -> [Node; 3] {
     let at = free_udp().to_string();
     let first = Node::start_at(&dir.path().join("n1"), host, &[&["--node-name", "n1", "--peer", &at], more].concat());
@@ -34,12 +34,12 @@ pub fn three_voters(dir: &tempfile::TempDir, host: String, more: &[&str]) -> [No
     [first, second, third]
 }
 
-/// A node that joins a cluster's first one, which the others reach there.
+/// Starts a node that joins the cluster of `first`, whose peer address is `at`.
 pub fn join(first: &Node, at: &str, dir: &Path, name: &str, peer: &[&str]) -> Node {
     join_as(unused_host(), first, at, dir, name, peer)
 }
 
-/// Like [`join`], with an address that is known before.
+/// Like [`join`], with a given host.
 pub fn join_as(host: String, first: &Node, at: &str, dir: &Path, name: &str, more: &[&str]) -> Node {
     let file = dir.join(format!("{name}.token"));
     let (status, made) = answer(&first.twind, "POST", "nodes:invite", Some(json!({})));
@@ -53,7 +53,7 @@ pub fn join_as(host: String, first: &Node, at: &str, dir: &Path, name: &str, mor
     node
 }
 
-/// Signs in as soon as some node serves devices.
+/// Retries connecting until some node serves devices.
 fn comes_again(node: &Node, key: &str) -> Client {
     let client = RefCell::new(Client::connect(node));
     let sign_in = || {
@@ -76,23 +76,23 @@ fn a_standby_serves_devices_through_the_active_node() {
     assert_eq!(client.hear().1, json!({}));
     active.desire("lamp-7", json!({ "price": 4 }));
     assert_eq!(client.hear().1, json!({ "price": 4 }));
-    // The largest that there is, and more than the links have under way.
+    // Large messages, which together exceed the flow control window of the link between the nodes.
     let large = json!({ "a": vec!["x".repeat(4000); 8] }).to_string();
     for _ in 0..10 {
         client.publish("twins/lamp-7/events/e", &large);
     }
 
-    // What is held against devices is held against their own address, not the standby's.
+    // Security events must name the device's address, not the standby's.
     let (other, third) = (Ipv4Addr::new(127, 0, 0, 77), Ipv4Addr::new(127, 0, 0, 78));
     assert_eq!(Client::connect_from(other, &standby).sign_in("lamp-7", "wrong", true), [0, 5]);
     assert_eq!(Client::connect_from(third, &standby).sign_in("lamp-7", &key, true), [0, 0]);
     assert_eq!(client.read(), None, "another one has its name");
-    // A certificate is shown to the standby and checked by the active node.
+    // The standby receives the certificate, and the active node checks its registration.
     let certificate = Certificate::new(dir.path(), "lamp-8");
     active.register_x509("lamp-8", &certificate);
     assert_eq!(Client::connect_as(&standby, &certificate).sign_in("lamp-8", "", true), [0, 0]);
     assert_eq!(Client::connect_as(&standby, &certificate).sign_in("lamp-7", "", true), [0, 5]);
-    // Devices do not wait for these lines.
+    // Audit entries are written after the CONNACK, so poll for them.
     let audit = || active.twind.request("GET", "audit?kind=security", None).1;
     let told = |audit: &Value, event: &str, from: Ipv4Addr| {
         let entries = audit["entries"].as_array().unwrap();

@@ -1,4 +1,4 @@
-//! Clients that have not signed in.
+//! Tests the limits on unauthenticated connections.
 
 use std::net::Ipv4Addr;
 use std::sync::Barrier;
@@ -12,7 +12,7 @@ fn a_crowd_that_says_nothing_keeps_no_device_out() {
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
     let connect = || std::net::TcpStream::connect((&*node.host, 8883)).unwrap();
-    // More than are kept.
+    // Open more connections than the limit for unauthenticated ones.
     let crowd: Vec<_> = (0..700).map(|_| connect()).collect();
     let mut device = Client::signed_in(&node, "lamp-7", &key, true);
     device.publish("twins/lamp-7/reported", r#"{"t":1}"#);
@@ -24,11 +24,11 @@ fn a_crowd_that_agrees_on_tls_and_says_nothing_keeps_no_device_out() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
-    // More than are kept, from two places.
+    // Open more connections than the limit for unauthenticated ones, from two addresses.
     let agree = |from: u8| -> Vec<_> {
         let agreed = (0..350).map(|_| {
             let mut stream = tls(Ipv4Addr::new(127, 201, 0, from), &node, trusting(&node), (8883, "mqtt"));
-            // Fails where it has to make room.
+            // The handshake fails if the connection is evicted.
             let _ = stream.conn.complete_io(&mut stream.sock);
             stream
         });
@@ -46,7 +46,7 @@ fn a_crowd_that_agrees_on_tls_and_says_nothing_keeps_no_device_out() {
 fn a_fleet_that_comes_at_once_after_a_restart_is_let_in() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
-    // More than may sign in at a time.
+    // More devices than the limit for unauthenticated connections.
     let keys: Vec<String> = (0..600).map(|device| node.register(&format!("lamp-{device}"))).collect();
     let (node, together) = (node.kill_and_start(), Barrier::new(keys.len() + 1));
     std::thread::scope(|scope| {
@@ -60,7 +60,7 @@ fn a_fleet_that_comes_at_once_after_a_restart_is_let_in() {
                     client.try_sign_in("any", &id, key, true).map(|_| client)
                 };
                 let _client = std::iter::repeat_with(comes).take(60).flatten().next();
-                // Until all are there.
+                // Stay connected until all devices have connected and the metric has been read.
                 together.wait();
                 together.wait();
             });
@@ -78,7 +78,7 @@ fn what_is_no_sign_in_ends_the_connection() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
-    // A CONNECT that claims 256 MiB, a PUBLISH, and HTTP.
+    // A CONNECT that declares 256 MiB, a PUBLISH, and an HTTP request.
     for said in [&[0x10, 0xFF, 0xFF, 0xFF, 0x7F][..], &[0x30, 3, 0, 1, b'a'], b"GET / HTTP/1.1\r\n\r\n"] {
         let mut client = Client::connect(&node);
         client.write(said);
@@ -87,6 +87,6 @@ fn what_is_no_sign_in_ends_the_connection() {
     let mut client = Client::connect(&node);
     assert_eq!(client.sign_in("lamp-8", &key, true), [0, 5]);
     assert_eq!(client.read(), None);
-    // One that says nothing at all is let go after a while.
+    // An idle connection is closed after a timeout.
     assert_eq!(Client::connect(&node).read(), None);
 }

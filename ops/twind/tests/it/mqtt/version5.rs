@@ -38,7 +38,7 @@ fn subscribe(client: &mut Client, filter: &str, retain_handling: RetainHandling)
     suback.topics[0]
 }
 
-/// Payload, and whether it is retained.
+/// Reads and acknowledges the next PUBLISH, and returns its payload and retain flag.
 fn hear(client: &mut Client) -> (Value, bool) {
     let Some(Packet5::Publish(publish)) = client.read5() else { panic!("no PUBLISH") };
     if let Some(pid) = publish.qos_pid.pid() {
@@ -47,7 +47,7 @@ fn hear(client: &mut Client) -> (Value, bool) {
     (serde_json::from_slice(&publish.payload).unwrap(), publish.retain)
 }
 
-/// Why the node closes the connection, which it does then.
+/// Reads a DISCONNECT, asserts that the connection is then closed, and returns the reason code.
 fn told(client: &mut Client) -> DisconnectReasonCode {
     let Some(Packet5::Disconnect(disconnect)) = client.read5() else { panic!("no DISCONNECT") };
     assert_eq!(client.read(), None);

@@ -1,4 +1,4 @@
-//! Devices that come by WebSockets to the port of HTTPS, as where a firewall lets nothing else out.
+//! Tests MQTT over WebSockets on port 443, for devices behind firewalls that allow nothing else.
 
 use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
@@ -14,7 +14,8 @@ use super::standby::join_as;
 use super::{Node, unused_host};
 use crate::cluster::three::free_udp;
 
-/// The device reads its twin, reports, hears changes, answers a call and sends a message by its WebSocket to `at`; `active` has the lead.
+/// Has the device read its twin, report, receive a desired change, answer a call and send telemetry. `active` is the
+/// active node.
 fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) {
     active.desire("lamp-7", json!({ "price": 3 }));
     device.do_(json!(["connect"]));
@@ -77,7 +78,7 @@ fn who_signs_in_with_signature_4_is_told_what_is_served() {
     )
     .unwrap();
     let mut answer = String::new();
-    // Some end a connection without TLS's word for it.
+    // A connection that is closed without TLS's `close_notify` makes the read fail.
     let _ = stream.read_to_string(&mut answer);
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let body: serde_json::Value = serde_json::from_str(body).unwrap();

@@ -1,4 +1,4 @@
-//! Devices that sign in with a certificate.
+//! Tests devices that authenticate with a certificate.
 
 use std::io::Read as _;
 use std::net::Ipv4Addr;
@@ -58,7 +58,7 @@ fn a_certificate_holds_until_it_ends_or_a_key_or_another_one_takes_its_place() {
     let (status, problem) = register(&ended.pem);
     assert_eq!((status, &problem["rule"]), (422, &json!("certificate-expired")), "{problem}");
     assert_eq!(register("no certificate").0, 422);
-    // It is the key that counts, and it is kept.
+    // The registration is of the public key, so it covers a renewed certificate. It also survives a restart.
     let node = node.kill_and_start();
     assert_eq!(sign_in(&node, &lamp.renewed(dir.path(), "renewed", 2040)), [0, 0]);
     let newer = Certificate::new(dir.path(), "newer");
