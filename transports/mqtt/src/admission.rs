@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_admission_ends_with_its_token_and_with_the_credentials_that_it_rests_on() {
+    fn login_ends_when_token_expires_or_credentials_change() {
         let (lamp, own) = (TwinId::new("lamp").unwrap(), DeviceCredentials::default());
         let why = |token_ends_at, registered| {
             let admission = LoginEvidence { key: None, credentials: own.clone(), token_ends_at, group: None };

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_becomes_an_event_with_its_properties_by_name() {
+    fn telemetry_becomes_an_event_with_decoded_properties() {
         let payload = |body: &[u8], bag| telemetry(body, bag).to_text();
         let bag = "%24.mid=7&my%20name=caf%C3%A9";
         assert_eq!(

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_may_be_confirmed_late_and_newer_ones_are_sent_beside_it() {
+    async fn unacknowledged_change_neither_disconnects_nor_blocks_newer_ones() {
         let twin = Arc::new(Mutex::new(Twin::absent(TwinId::new("lamp").unwrap())));
         desire(&twin, 3);
         let served = twin.clone();

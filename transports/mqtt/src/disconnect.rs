@@ -95,7 +95,7 @@ mod tests {
     use crate::scripted::ScriptedBackend;
 
     #[tokio::test]
-    async fn a_device_is_detached_also_where_the_node_is_busy_just_then() {
+    async fn detach_is_retried_while_the_node_is_busy() {
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
         let sender =
             MessageSender { gateway, outbox: OutboxId([7; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } };

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn five_bytes_that_claim_256_mib_are_refused_and_reserve_nothing() {
+    async fn declared_packet_length_reserves_no_memory() {
         let (packets, taken) = read(&[0x10, 0xFF, 0xFF, 0xFF, 0x7F], 4096).await;
         assert_eq!(taken, Err(FrameError::TooLarge { bytes: 268_435_460, max: 4096 }));
         assert!(packets.buffer.capacity() <= 2 * READ_BYTES, "{}", packets.buffer.capacity());
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn packets_come_out_as_they_were_sent_and_anything_else_is_refused() {
+    async fn valid_packets_round_trip_and_malformed_ones_are_refused() {
         let topic = TopicName::try_from("a/b").unwrap();
         let sent = Publish3::new(QosPid::Level1(Pid::default()), topic, vec![b'x'; 300].into());
         let mut bytes = Written::from(sent.clone()).encode().unwrap().as_ref().to_vec();
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_is_too_large_is_read_to_its_end_and_not_kept() {
+    async fn oversized_publish_is_discarded_without_buffering() {
         let publish = |payload: Vec<u8>| {
             let topic = TopicName::try_from("a/b").unwrap();
             Publish3::new(QosPid::Level1(Pid::default()), topic, payload.into())
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_messages_of_all_connections_share_their_room() {
+    async fn large_packets_share_one_memory_budget() {
         let topic = TopicName::try_from("a/b").unwrap();
         let publish = Publish3::new(QosPid::Level1(Pid::default()), topic, vec![b'x'; 200_000].into());
         let sent = Written::from(publish).encode().unwrap().as_ref().to_vec();
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_are_understood() {
+    fn decodes_mqtt_3_and_5_packets() {
         for level in [4, 5] {
             let mut packets = PacketDecoder::new(4096);
             for packet in spoken(level) {
@@ -355,7 +355,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(
+        fn decoder_never_panics_on_mutated_packets(
             level in 4_u8..=5,
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
             more in prop::collection::vec(any::<u8>(), 0..64),

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_will_keeps_its_time_while_its_cell_stays_led_and_its_device_away() {
+    fn will_keeps_its_deadline_unless_leadership_or_attachment_changes() {
         let wills = vec![left("away", 1, 7), left("was-back", 1, 7), left("led-anew", 1, 7), left("gone", 1, 7)];
         let before = schedule(wills, &[], Duration::ZERO);
         let now = WILLS_AFTER / 2;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_may_be_silent_for_longer_gets_that_time() {
+    fn long_keep_alive_delays_the_will() {
         let (device, will, owner) = left("sleeps", 1, 7);
         let wills = vec![(device, Will { silence_ms: 1_800_000, ..will }, owner)];
         assert_eq!(schedule(wills, &[], Duration::ZERO)[0].due_at, Duration::from_secs(1800));

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_holds_for_its_device_until_it_ends_however_its_resource_is_encoded() {
+    fn token_is_valid_for_its_device_until_expiry_in_any_encoding() {
         let (lamp, key) = device("lamp-7");
         let at = |seconds: i64| WallTime::new(seconds * 1000);
         for resource in ["hub%2Fdevices%2Flamp-7", "hub%2fdevices%2flamp-7", "hub/devices/lamp-7"] {
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_may_have_the_id_encoded_by_itself_as_the_sdk_for_c_sharp_writes_it() {
+    fn token_may_double_encode_the_id_like_the_c_sharp_sdk() {
         let (lamp, key) = device("floor:2=lamp@7");
         let check = |resource: &str| key.check_token(&token(&key, resource, "100"), &lamp, WallTime::new(1));
         for resource in ["hub%2Fdevices%2Ffloor%3A2%3Dlamp%407", "hub%2fdevices%2ffloor%253a2%253dlamp%25407"] {
@@ -202,7 +202,7 @@ mod tests {
 
     /// Keys of deployed devices must not change. The expected value is from `openssl dgst -sha256 -mac HMAC`.
     #[test]
-    fn a_devices_key_stays_what_it_is() {
+    fn key_derivation_is_stable() {
         assert_eq!(device("lamp-7").1.to_base64(), "0i+6XyvJHiYSO1a863Qvpp93Kbp7wGASC8fmMNPGHYQ=");
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subscriptions_come_back_as_they_were_kept_and_keep_their_bits() {
+    fn subscriptions_round_trip_through_stable_bits() {
         let all = Subscriptions { desired: Some(QoS::Level1), calls: true, refusals: true };
         assert_eq!((all.to_bits(TopicDialect::Azure), all.to_bits(TopicDialect::Plain)), (0b1111, 0b1111_0000));
         for (desired, calls) in [(None, true), (Some(QoS::Level0), false), (Some(QoS::Level1), true)] {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_exists_also_where_nothing_is_in_it() {
+    fn empty_session_differs_from_no_session() {
         let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
         let kept = StoredSubscriptions::default().with(Some(Subscriptions::default()), plain);
         assert_eq!((kept.session(plain), kept.session(azure)), (Some(Subscriptions::default()), None));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_dialect_hears_and_unsubscribes_is_not_taken_from_the_other() {
+    fn dialects_have_independent_subscriptions_and_delivered_versions() {
         let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
         let all = Subscriptions { desired: Some(QoS::Level0), calls: true, refusals: false };
         let [four, seven, nine] = [4, 7, 9].map(Version::new);

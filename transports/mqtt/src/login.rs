@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_lets_its_own_device_in_until_it_ends() {
+    fn certificate_authenticates_only_its_device_until_expiry() {
         let shown = |key: u8, ends_at: i64| CertificateKey {
             sha256: [key; 32],
             ends_at: Some(WallTime::new(ends_at)),
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_will_is_taken_for_what_the_device_may_publish_and_azures_sdks_may_have_any() {
+    fn plain_will_needs_an_allowed_topic_and_other_azure_wills_are_ignored() {
         let key = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-6").unwrap()).to_base64();
         let with = |connect: ConnectPacket, topic: &str, qos| {
             let will = MqttWill { qos, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_client_signs_in_with_the_devices_key() {
+    fn plain_client_authenticates_with_the_device_key() {
         let lamp = TwinId::new("lamp-6").unwrap();
         let key = MasterKey::new(&[7; 32]).device(&lamp).to_base64();
         let login = |connect: &ConnectPacket| login(connect, None, &known());

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_has_a_severity_and_a_payload_or_the_usual_ones_and_nothing_else() {
+    fn alarm_has_optional_severity_and_payload_and_no_other_members() {
         let read = |text: &str| alarm("door", parse(text.as_bytes(), "x").unwrap(), WallTime::new(7));
         let raised =
             |severity, payload| Ok(Alarm { name: "door".into(), severity, raised_at: WallTime::new(7), payload });

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_event_of_a_device_whose_twin_is_gone_has_no_puback() {
+    async fn event_for_a_deleted_twin_gets_no_puback() {
         assert_eq!(sent_after(Refusal::Invalid { message: "no".to_owned() }).await, [0x40, 2, 0, 9]);
         assert_eq!(sent_after(Refusal::NotFound { twin: "lamp".to_owned() }).await, [0; 0]);
         let made_anew = Refusal::OtherSite { site: SiteId::new("other").unwrap() };

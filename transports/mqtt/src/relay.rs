@@ -120,7 +120,7 @@ mod tests {
 
     /// Simulates a device that was switched off without a TCP reset.
     #[tokio::test(start_paused = true)]
-    async fn a_device_that_reads_nothing_is_let_go_and_the_node_hears_of_it() {
+    async fn relay_closes_both_sides_when_the_device_stops_reading() {
         let (mut client, _silent_device) = duplex(4 * READ_BYTES);
         let (stream, mut node) = duplex(READ_BYTES);
         let sent_on = ForwardingConnection { stream: Box::new(stream), over: Box::pin(pending()) };

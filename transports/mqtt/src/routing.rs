@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_dialect_says_in_its_own_way_who_comes() {
+    fn claimed_identity_is_parsed_for_each_dialect() {
         let thumbprints = Thumbprints { sha1: [1; 20], sha256: [1; 32] };
         let certificate = Some(CertificateKey { sha256: [7; 32], ends_at: None, thumbprints });
         let connect = |user: Option<&str>| ConnectPacket {

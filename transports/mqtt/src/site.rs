@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_certificate_takes_not_all_places() {
+    fn certificate_connection_limit_closes_the_oldest() {
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new(GATEWAY_NAME).unwrap() };
         let site = SiteGateway::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
         let enter = |certificate: u8, id: usize| {

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_finds_no_place_is_counted_and_the_log_tells_of_all_of_them_once_in_a_while() {
+    async fn clients_over_the_limit_are_counted_and_logged_periodically() {
         let stats = Arc::<MqttStats>::default();
         let places = ClientSlots::new(2, stats.clone());
         let (first, _second) = (places.take().unwrap(), places.take().unwrap());

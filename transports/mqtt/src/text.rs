@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_encoding_is_undone_or_refused() {
+    fn url_decoding_refuses_malformed_escapes() {
         assert_eq!(url_decoded("a%2fb%2Fc").as_deref(), Some("a/b/c"));
         assert_eq!(url_decoded("%C3%BC+").as_deref(), Some("ü+"));
         for bad in ["%", "%2", "%zz", "%ff", "%+1"] {

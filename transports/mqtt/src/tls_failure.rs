@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_that_distrusts_the_node_and_one_with_an_odd_certificate_are_told_apart() {
+    fn distrusted_node_and_invalid_client_certificate_are_distinguished() {
         let of = |error: Error| TlsFailure::of(&io::Error::new(io::ErrorKind::InvalidData, error)).unwrap();
         let distrusts = of(Error::AlertReceived(AlertDescription::UnknownCA));
         assert!(distrusts.distrusts && distrusts.why.contains("UnknownCA") && distrusts.why.contains("ca.pem"));

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_of_the_crowd_goes_once_it_has_had_its_time() {
+    async fn oldest_connection_of_the_largest_source_is_evicted_after_its_grace_period() {
         let all = PreLoginLimiter::new(4, 4);
         let slow = enter(&all, ip(1)).await;
         let mut crowd = Vec::new();
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fleet_that_comes_at_once_is_let_in_in_turn_and_nobody_has_to_come_twice() {
+    async fn connection_burst_is_queued_without_evictions() {
         let (all, mut fleet, begun) = (PreLoginLimiter::new(8, 32), JoinSet::new(), Instant::now());
         for device in 0..200 {
             // This waits while the queue is full.
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_that_connects_without_end_keeps_only_itself_waiting() {
+    async fn flooding_host_does_not_delay_other_hosts() {
         let (all, mut flood, mut turned_away) = (PreLoginLimiter::new(16, 64), JoinSet::new(), 0);
         for _ in 0..1000 {
             match all.come(ip(1)).await {

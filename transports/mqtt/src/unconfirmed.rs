@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_counts_once_those_before_it_are_confirmed_and_a_whole_section_by_itself() {
+    fn patch_needs_earlier_pubacks_but_a_whole_section_does_not() {
         for (dialect, heard) in
             [(TopicDialect::Azure, [None, Some(6), Some(7)]), (TopicDialect::Plain, [Some(6), None, Some(7)])]
         {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_bound_and_a_packet_that_is_never_confirmed_keeps_its_number() {
+    fn in_flight_publishes_are_bounded_and_their_packet_ids_are_not_reused() {
         let (mut unconfirmed, packets) = sent([1]);
         assert!(unconfirmed.has_room(2) && !unconfirmed.has_room(1));
         for version in 2..70_000 {

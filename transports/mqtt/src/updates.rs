@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_follows_the_version_before_it_or_is_forgotten_with_all_behind_it() {
+    fn queue_returns_consecutive_updates_and_is_cleared_on_gap_or_overflow() {
         let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(10_000)));
         let add = |updates: &mut DesiredUpdateQueue, version| {
             updates.add(Version::new(version), &removal(&version.to_string()), &room);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_weighs_what_its_tree_takes_and_not_its_text() {
+    fn update_is_charged_by_heap_size_not_json_size() {
         let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(1_000_000)));
         let small = || Value::Object([("a".into(), 1.into())].into());
         let value = Value::Object((0..500).map(|number| (number.to_string().into(), small())).collect());

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_the_device_has_signed_in_anew_its_old_will_says_nothing_of_how_it_is() {
+    async fn replaced_connection_publishes_only_event_wills() {
         assert_eq!(published("twins/lamp/events/gone", REPLACED).await, 1);
         for topic in ["twins/lamp/reported", "twins/lamp/alarms/gone"] {
             assert_eq!(published(topic, REPLACED).await, 0, "{topic}");

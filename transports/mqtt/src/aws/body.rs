@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_look_as_awss_documentation_shows_them() {
+    fn shadow_bodies_match_the_aws_documentation() {
         let mut twin = Twin::absent(TwinId::new("lamp-8").unwrap());
         let (empty, context) = (
             Value::empty_object,

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keep_alive_below_30_s_counts_as_30_s_as_at_aws() {
+    fn keep_alive_is_raised_to_30_seconds_as_at_aws() {
         let thumbprints = Thumbprints { sha1: [1; 20], sha256: [1; 32] };
         let certificate = CertificateKey { sha256: [1; 32], ends_at: None, thumbprints };
         let known = LoginContext { issued: None, keys: None, certificates: &OneSite, now: WallTime::new(0) };

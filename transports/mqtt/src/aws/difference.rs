@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_has_what_is_desired_and_not_reported_from_the_root_on() {
+    fn delta_has_the_desired_values_that_differ_from_reported() {
         for (reported, desired, delta) in [
             (r#"{"a":1,"own":1}"#, r#"{"a":1}"#, None),
             (r#"{"a":{"b":1,"c":2}}"#, r#"{"a":{"b":1,"c":3}}"#, Some(r#"{"a":{"c":3}}"#)),
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_leads_from_one_value_to_the_other() {
+    fn merging_the_patch_yields_the_target_value() {
         let values = ["{}", r#"{"a":1,"b":{"c":2,"d":[1]}}"#, r#"{"b":{"c":3},"e":{}}"#, r#"{"a":{"x":1}}"#];
         for (from, to) in values.iter().flat_map(|from| values.iter().map(move |to| (json(from), json(to)))) {
             let mut merged = from.clone();

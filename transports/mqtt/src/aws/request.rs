@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_read_with_its_token_and_what_is_wrong_has_awss_words() {
+    fn update_parses_with_its_token_and_errors_use_aws_messages() {
         let (token, update) = read(r#"{"state":{"desired":null,"reported":{"a":1}},"clientToken":"t","version":3}"#);
         let reported = parse(br#"{"a":1}"#, "test").unwrap();
         let expected = ShadowUpdate { desired: Some(Value::Null), reported: Some(reported), version: Some(3) };

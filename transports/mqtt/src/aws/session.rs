@@ -402,20 +402,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_thing_that_was_made_anew_at_another_site_since_the_client_was_let_touch_it_is_anothers() {
+    async fn update_of_a_thing_recreated_in_another_site_gets_no_response() {
         let refusal = Refusal::OtherSite { site: SiteId::new("other").unwrap() };
         assert_eq!(sent_after(refusal).await, [0; 0], "no PUBACK, and not the site's name");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_update_of_which_nobody_knows_whether_it_was_carried_out_has_no_puback() {
+    async fn update_with_unknown_outcome_gets_no_puback() {
         assert_eq!(sent_after(Refusal::Invalid { message: "no".to_owned() }).await, [0x40, 2, 0, 9]);
         assert_eq!(sent_after(Refusal::OutcomeUnknown).await, [0; 0]);
         assert_eq!(sent_after(unavailable()).await, [0; 0]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_thing_is_anothers_only_by_what_was_registered_when_the_client_asked_for_it() {
+    async fn access_is_denied_only_by_an_up_to_date_replica() {
         let asks = async |committed| {
             let refusal = Refusal::Invalid { message: "no".to_owned() };
             served(Node::knowing(false, committed), refusal).await

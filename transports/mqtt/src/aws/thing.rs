@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_thing_that_changes_all_the_time_keeps_no_other_from_being_told() {
+    async fn frequently_changing_thing_does_not_starve_others() {
         let (changes, [a, b]) = (ChangedThings::default(), ["a", "b"].map(|id| TwinId::new(id).unwrap()));
         changes.changed(&b);
         for _ in 0..2 {

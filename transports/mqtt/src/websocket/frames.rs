@@ -121,7 +121,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn messages_in_fragments_with_pings_between_them_are_one_stream_however_they_come() {
+    fn fragmented_messages_with_pings_decode_at_any_read_size() {
         let long = vec![3; 70_000];
         let bytes = [
             frame(0x82, b"one"),
@@ -140,7 +140,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_against_the_protocol_is_told_by_its_kind() {
+    fn protocol_violations_yield_specific_errors() {
         let unmasked = vec![0x82, 1, 0];
         let twice = [frame(0x02, b"a"), frame(0x82, b"b")].concat();
         let huge = vec![0x89, 0xFF, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -161,7 +161,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..300), piece_bytes in 1..40_usize) {
+        fn decoding_outcome_is_independent_of_read_size(bytes in prop::collection::vec(any::<u8>(), 0..300), piece_bytes in 1..40_usize) {
             prop_assert_eq!(read(&bytes, piece_bytes).is_ok(), read(&bytes, 300).is_ok());
         }
     }

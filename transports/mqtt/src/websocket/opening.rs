@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn azures_sdks_open_theirs_and_hear_the_hash_of_their_key() {
+    async fn azure_sdk_upgrade_requests_are_accepted() {
         for path in ["/$iothub/websocket", "/$iothub/websocket?iothub-no-client-cert=true", "/%24iothub/websocket?x"] {
             for protocol in ["mqtt", "MQTT", "amqp, mqtt"] {
                 let headers = format!("{KEY}Sec-Websocket-Version: 13\r\nSec-Websocket-Protocol: {protocol}\r\n");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn any_other_request_goes_on_with_nothing_missing() {
+    async fn other_http_requests_are_passed_on_intact() {
         for path in ["/devices/lamp", "/$iothub", "/mqtt-devices", "/$iothub/websockets", "/"] {
             for piece_bytes in [1, 1000] {
                 let request = request(path, "");
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_cannot_be_served_learns_why() {
+    async fn refused_upgrade_responds_with_status_and_reason() {
         let version = "Sec-WebSocket-Version: 13\r\n";
         let signed = "/mqtt?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Signature=0";
         let many = "X: y\r\n".repeat(HTTP_HEADERS_MAX);

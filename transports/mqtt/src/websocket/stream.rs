@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn payloads_are_a_stream_pings_are_answered_and_a_close_is_its_end() {
+    async fn read_joins_payloads_answers_pings_and_ends_at_close() {
         let (stream, mut client) = duplex(100_000);
         let mut socket = WebSocket::new(stream, frame(0x82, b"early ").as_slice().into());
         client
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_comes_in_frames_and_then_a_close() {
+    async fn writes_are_split_into_frames_and_shutdown_sends_close() {
         let (stream, mut client) = duplex(100_000);
         let mut socket = WebSocket::new(stream, BytesMut::new());
         let packet = vec![5; WRITTEN_FRAME_BYTES_MAX + 3];
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_pings_and_never_reads_takes_no_room() {
+    async fn unread_pongs_use_bounded_memory() {
         let (stream, mut client) = duplex(4096);
         let mut socket = WebSocket::new(stream, BytesMut::new());
         let ping = frame(0x89, &[1; 100]);

@@ -35,7 +35,7 @@ fn asked(client: &mut Client, request: &str, body: &Value) -> Value {
 }
 
 #[test]
-fn versions_still_fit_after_a_restore_and_go_on_above_those_that_clients_have_seen() {
+fn versions_after_a_restore_are_higher_and_fit_in_32_bits() {
     let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
     let (first, second) = (dir.path().join("first"), dir.path().join("second"));
     let [lamp, app] = ["lamp", "app"].map(|name| Certificate::new(dir.path(), name));

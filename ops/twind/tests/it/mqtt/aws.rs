@@ -33,7 +33,7 @@ fn connected_by(version: u8, node: &Node, id: &str, certificate: &Certificate) -
 }
 
 #[test]
-fn a_shadow_is_updated_read_and_deleted_and_its_version_goes_on() {
+fn shadow_is_updated_read_and_deleted_and_its_version_keeps_rising() {
     let (dir, host) = (tempfile::tempdir().unwrap(), unused_host());
     let https = format!("{host}:443");
     let node = Node::start_at(&dir.path().join("data"), host, &["--mqtt-https", &https]);
@@ -81,12 +81,12 @@ fn hears(client: &mut Device, what: &str, at: &str, value: &Value) -> Value {
 }
 
 #[test]
-fn changes_are_heard_from_every_side_also_after_the_node_was_killed() {
+fn client_is_notified_of_changes_by_any_writer_across_a_restart() {
     hears_of_changes(3);
 }
 
 #[test]
-fn changes_are_heard_by_mqtt_5_as_well() {
+fn mqtt_5_client_is_notified_of_changes_across_a_restart() {
     hears_of_changes(5);
 }
 
@@ -118,7 +118,7 @@ fn hears_of_changes(version: u8) {
 }
 
 #[test]
-fn a_device_of_azures_sdk_and_a_client_of_awss_have_one_twin() {
+fn azure_device_and_aws_client_share_a_twin() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let key = node.register("lamp-8");
@@ -139,7 +139,7 @@ pub fn topic(thing: &str, rest: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_and_a_client_of_awss_have_one_twin() {
+async fn gateway_and_aws_client_share_a_twin() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     let credentials = credentials(&node.twind, "s", "g");
@@ -161,7 +161,7 @@ async fn a_gateway_and_a_client_of_awss_have_one_twin() {
 }
 
 #[test]
-fn a_certificate_goes_with_its_site() {
+fn deleting_a_site_revokes_its_certificates() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     let begin = |device: &str| {
@@ -183,7 +183,7 @@ fn a_certificate_goes_with_its_site() {
 }
 
 #[test]
-fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted() {
+fn certificate_accesses_only_its_things_until_revoked_or_they_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (node, lamp) = node(&dir);
     let [other, app] = ["lamp-9", "app"].map(|name| Certificate::new(dir.path(), name));
@@ -231,7 +231,7 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
 }
 
 #[test]
-fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered() {
+fn update_creates_the_thing_only_with_open_enrolment() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     node.grant_thing_access("first", &app, true);
@@ -270,7 +270,7 @@ fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered(
 }
 
 #[test]
-fn firmware_that_also_publishes_elsewhere_or_has_a_will_has_its_shadow() {
+fn shadow_works_despite_a_will_and_publishes_to_unsupported_topics() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut client = Client::connect_as(&node, &certificate);
@@ -324,7 +324,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
 }
 
 #[test]
-fn two_clients_of_one_name_are_told_of_also_where_they_share_an_address() {
+fn duplicate_client_id_is_audited_even_from_one_address() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let sign_in = || {
@@ -344,7 +344,7 @@ fn two_clients_of_one_name_are_told_of_also_where_they_share_an_address() {
 }
 
 #[test]
-fn an_update_that_changes_nothing_is_heard_by_its_client() {
+fn client_is_notified_of_its_own_no_op_update() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut client = Client::connect_as(&node, &certificate);
@@ -368,7 +368,7 @@ fn an_update_that_changes_nothing_is_heard_by_its_client() {
 }
 
 #[test]
-fn who_listens_hears_that_another_client_deleted_a_shadow() {
+fn subscriber_is_notified_when_another_client_deletes_the_shadow() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.desire("lamp-8", json!({ "price": 3 }));
@@ -391,7 +391,7 @@ fn who_listens_hears_that_another_client_deleted_a_shadow() {
 }
 
 #[test]
-fn what_clients_listen_to_has_a_bound_in_memory() {
+fn shadow_subscriptions_have_a_memory_limit() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     let large = json!({ "a": vec!["x".repeat(4000); 8] });
@@ -420,7 +420,7 @@ fn what_clients_listen_to_has_a_bound_in_memory() {
 }
 
 #[test]
-fn a_client_stays_until_the_last_thing_that_it_may_touch_is_deleted() {
+fn client_is_disconnected_when_its_last_thing_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.grant_thing_access("lamp-9", &certificate, false);
@@ -438,7 +438,7 @@ fn a_client_stays_until_the_last_thing_that_it_may_touch_is_deleted() {
 }
 
 #[test]
-fn a_thing_that_is_locked_out_is_not_served_and_not_let_in() {
+fn client_of_a_disabled_thing_is_disconnected_and_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let set = |status: &str| {

@@ -28,7 +28,7 @@ fn hears(client: &mut Client, delta: &Value) {
 }
 
 #[test]
-fn a_client_goes_on_with_its_subscriptions_also_after_the_node_was_killed() {
+fn subscriptions_are_resumed_after_reconnect_and_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let (is_resumed, mut client) = comes(&node, &certificate, false);
@@ -61,7 +61,7 @@ fn a_client_goes_on_with_its_subscriptions_also_after_the_node_was_killed() {
 }
 
 #[test]
-fn a_session_goes_with_its_certificate() {
+fn revoking_a_certificate_deletes_its_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let sha256 = node.grant_thing_access("lamp-8", &certificate, false);
@@ -75,7 +75,7 @@ fn a_session_goes_with_its_certificate() {
 }
 
 #[test]
-fn a_session_goes_with_its_site() {
+fn deleting_a_site_deletes_its_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-8"));
     let begin = || {
@@ -92,7 +92,7 @@ fn a_session_goes_with_its_site() {
 }
 
 #[test]
-fn a_client_that_may_not_have_all_that_it_had_begins_anew() {
+fn session_is_not_resumed_if_a_subscription_is_no_longer_allowed() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.grant_thing_access("lamp-9", &certificate, false);
@@ -113,7 +113,7 @@ fn a_client_that_may_not_have_all_that_it_had_begins_anew() {
 }
 
 #[test]
-fn another_node_goes_on_with_a_clients_session() {
+fn session_is_resumed_after_a_leader_change() {
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = two(&dir);
     let certificate = Certificate::new(dir.path(), "lamp-8");
@@ -131,7 +131,7 @@ fn another_node_goes_on_with_a_clients_session() {
 }
 
 #[test]
-fn a_client_of_mqtt_5_says_how_long_its_session_is_kept() {
+fn mqtt_5_client_sets_its_session_expiry() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let comes = |clean_start, asked| {
@@ -156,7 +156,7 @@ fn a_client_of_mqtt_5_says_how_long_its_session_is_kept() {
 }
 
 #[test]
-fn awss_sdk_hears_changes_by_the_session_that_it_goes_on_with() {
+fn aws_sdk_receives_deltas_on_a_resumed_session() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let Some(mut client) = connected(&node, "app", &certificate) else { return };
@@ -173,7 +173,7 @@ fn awss_sdk_hears_changes_by_the_session_that_it_goes_on_with() {
 }
 
 #[test]
-fn a_client_of_mosquittos_finds_what_it_had_subscribed_to() {
+fn session_created_by_mosquitto_sub_is_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let flags = format!("-h {} -p 8883 -i app -c -q 1 -E -t {}", node.host, topic("lamp-8", "update/delta"));

@@ -9,7 +9,7 @@ use super::Node;
 use super::sdk::Device;
 
 #[test]
-fn a_device_of_the_sdk_reads_its_twin_and_a_report_that_returned_is_kept() {
+fn sdk_reads_its_twin_and_acknowledged_reports_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -39,7 +39,7 @@ fn a_device_of_the_sdk_reads_its_twin_and_a_report_that_returned_is_kept() {
 }
 
 #[test]
-fn a_device_with_another_key_or_without_a_twin_is_not_let_in() {
+fn device_with_a_wrong_key_or_without_a_twin_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let (key, other) = (node.register("lamp-7"), node.register("lamp-8"));
@@ -52,7 +52,7 @@ fn a_device_with_another_key_or_without_a_twin_is_not_let_in() {
 }
 
 #[test]
-fn a_device_hears_what_is_desired_also_what_changed_while_it_or_the_node_was_away() {
+fn device_receives_desired_changes_across_reconnect_and_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -144,7 +144,7 @@ fn a_device_answers_calls_and_its_messages_are_events() {
 }
 
 #[test]
-fn the_second_device_of_one_name_takes_the_place_of_the_first() {
+fn second_connection_of_a_device_replaces_the_first() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");

@@ -41,7 +41,7 @@ pub fn token(key: &str, resource: &str, ends: u64) -> String {
 }
 
 #[test]
-fn a_token_lets_its_device_in_until_it_ends_however_the_id_is_encoded() {
+fn token_is_accepted_until_expiry_in_any_id_encoding() {
     let dir = tempfile::tempdir().unwrap();
     let (node, id) = (Node::start(dir.path()), "floor:2=lamp@7");
     let key = node.register(id);
@@ -59,7 +59,7 @@ fn a_token_lets_its_device_in_until_it_ends_however_the_id_is_encoded() {
 }
 
 #[test]
-fn a_device_with_any_will_is_let_in_and_one_for_telemetry_is_published() {
+fn any_will_is_accepted_and_a_telemetry_will_is_published() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = Client::connect_as(&node, &certificate);
@@ -77,7 +77,7 @@ fn a_device_with_any_will_is_let_in_and_one_for_telemetry_is_published() {
 }
 
 #[test]
-fn a_device_subscribes_to_what_a_hub_documents_and_publishes_nothing_else() {
+fn device_may_use_only_the_topics_and_qos_of_iot_hub() {
     let foreign = [&[0, 4][..], b"dt/x", &[0, 1], b"{}"].concat();
     for (first, body, told) in [
         (0x82, [&[0, 1, 0, 4][..], b"dt/#", &[1]].concat(), "may not subscribe to"),
@@ -122,7 +122,7 @@ fn is_delivered_to(device: &mut Client, node: &Node, at: &str) {
 }
 
 #[test]
-fn what_was_sent_with_qos_0_counts_once_the_device_says_something_and_removals_are_heard_later() {
+fn qos_0_change_is_resent_until_a_later_packet_confirms_it() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.desire("lamp-7", json!({ "a": 1, "b": 1 }));
@@ -162,7 +162,7 @@ fn hears_all(node: &Node, certificate: &Certificate) -> Client {
 }
 
 #[test]
-fn a_device_that_is_there_hears_of_each_removal_however_many_there_are_at_once() {
+fn connected_device_receives_every_removal_of_a_large_patch() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = hears_all(&node, &certificate);
@@ -179,7 +179,7 @@ fn a_device_that_is_there_hears_of_each_removal_however_many_there_are_at_once()
 }
 
 #[test]
-fn a_device_that_is_there_loses_what_a_replacement_of_everything_removes() {
+fn connected_device_receives_the_removals_of_a_full_replacement() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let all = |name: &str, value: &Value| {
@@ -197,7 +197,7 @@ fn a_device_that_is_there_loses_what_a_replacement_of_everything_removes() {
 }
 
 #[test]
-fn a_plain_client_of_a_device_takes_nothing_from_its_program() {
+fn plain_connection_does_not_affect_the_azure_session() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = comes(&node, &certificate);
@@ -225,7 +225,7 @@ fn a_plain_client_of_a_device_takes_nothing_from_its_program() {
 }
 
 #[test]
-fn a_program_that_asks_for_messages_of_its_back_office_goes_on_and_none_come() {
+fn cloud_to_device_subscription_is_granted_only_for_the_own_id() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = comes(&node, &certificate);
@@ -238,7 +238,7 @@ fn a_program_that_asks_for_messages_of_its_back_office_goes_on_and_none_come() {
 }
 
 #[test]
-fn an_object_that_was_made_anew_while_the_device_was_away_keeps_no_member_of_the_old_one() {
+fn object_recreated_while_offline_loses_its_old_members() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.desire("lamp-7", json!({ "wifi": { "ssid": "a", "key": "b" }, "mode": { "night": 1 } }));
@@ -279,7 +279,7 @@ fn merge(target: &mut Value, patch: Value) {
 }
 
 #[test]
-fn a_message_of_256_kib_becomes_an_event_and_nothing_that_a_hub_takes_is_lost() {
+fn telemetry_of_256_kib_or_with_large_integers_arrives_intact() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = comes(&node, &certificate);
@@ -300,7 +300,7 @@ fn a_message_of_256_kib_becomes_an_event_and_nothing_that_a_hub_takes_is_lost() 
 }
 
 #[test]
-fn a_large_answer_to_a_call_is_given_and_one_that_is_too_large_is_no_success() {
+fn method_payloads_and_responses_are_limited_to_128_kib() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = comes(&node, &certificate);
@@ -334,7 +334,7 @@ fn a_large_answer_to_a_call_is_given_and_one_that_is_too_large_is_no_success() {
 }
 
 #[test]
-fn a_report_that_was_refused_stands_in_the_audit_log() {
+fn refused_report_is_audited() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = comes(&node, &certificate);
@@ -348,7 +348,7 @@ fn a_report_that_was_refused_stands_in_the_audit_log() {
 }
 
 #[test]
-fn a_device_whose_tls_fails_is_counted_and_stands_in_the_audit_log() {
+fn tls_failure_is_counted_and_audited() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     // Send a plaintext CONNECT, like a device that is configured without TLS.
@@ -359,7 +359,7 @@ fn a_device_whose_tls_fails_is_counted_and_stands_in_the_audit_log() {
 }
 
 #[test]
-fn a_device_that_did_not_come_again_is_not_connected_and_a_gateway_may_have_it() {
+fn device_absent_after_a_restart_is_disconnected_and_a_gateway_can_serve_it() {
     let dir = tempfile::tempdir().unwrap();
     let (node, lamp) = node(&dir);
     let other = node.register("lamp-8");
@@ -385,7 +385,7 @@ fn a_device_that_did_not_come_again_is_not_connected_and_a_gateway_may_have_it()
 }
 
 #[test]
-fn a_device_that_is_deleted_is_let_go_at_once_and_no_message_of_it_is_acknowledged() {
+fn deleted_device_is_disconnected_without_a_puback() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let key = node.register("lamp-8");
@@ -401,7 +401,7 @@ fn a_device_that_is_deleted_is_let_go_at_once_and_no_message_of_it_is_acknowledg
 }
 
 #[test]
-fn a_device_that_was_away_loses_hundreds_of_properties_that_were_removed_meanwhile() {
+fn reconnecting_device_receives_hundreds_of_missed_removals() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let lamp = hears_all(&node, &certificate);
@@ -429,7 +429,7 @@ fn a_device_may_answer_a_call_with_any_signed_status() {
 }
 
 #[test]
-fn a_connection_ends_with_the_devices_token_and_when_the_device_is_disabled() {
+fn connection_closes_when_the_token_expires_or_the_device_is_disabled() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let key = node.register("lamp-7");

@@ -149,7 +149,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
 }
 
 #[test]
-fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
+fn site_move_preserves_device_access_and_lockouts() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = three(&dir);
     let node = &nodes[2];

@@ -11,7 +11,7 @@ use super::standby::join;
 use crate::cluster::three::{answer, free_udp};
 
 #[test]
-fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
+fn partitioned_leader_does_not_refuse_credentials_from_stale_state() {
     let (dir, wires) = (tempfile::tempdir().unwrap(), TestNetwork::new().unwrap());
     let peers = [(); 3].map(|()| free_udp());
     let addrs = peers.map(|peer| (peer.to_string(), wires.to(peer).unwrap().to_string()));

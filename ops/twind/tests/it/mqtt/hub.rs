@@ -117,7 +117,7 @@ fn error(status: u64, name: &str) -> (u64, String) {
 }
 
 #[test]
-fn a_back_office_registers_steers_and_calls_a_device_of_the_sdk() {
+fn service_sdk_registers_updates_and_calls_a_device() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "back-office", json!({ "scope": "operate" }));
@@ -178,7 +178,7 @@ fn a_back_office_registers_steers_and_calls_a_device_of_the_sdk() {
 }
 
 #[test]
-fn a_call_waits_for_the_device_and_for_its_answer_as_long_as_the_caller_says() {
+fn call_honours_connect_and_response_timeouts() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let (key, device_key) = (policy(&node, "office", json!({ "scope": "steer" })), node.register("lamp-7"));
@@ -205,7 +205,7 @@ fn a_call_waits_for_the_device_and_for_its_answer_as_long_as_the_caller_says() {
 }
 
 #[test]
-fn a_call_that_the_device_has_takes_no_place_from_others_that_wait() {
+fn delivered_call_frees_its_waiting_slot() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = (node(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-7"));
     let key = policy(&node, "office", json!({ "scope": "steer" }));
@@ -226,7 +226,7 @@ fn a_call_that_the_device_has_takes_no_place_from_others_that_wait() {
 }
 
 #[test]
-fn who_has_no_policy_or_one_without_the_right_is_refused_and_told_of() {
+fn invalid_or_insufficient_policy_is_refused_and_audited() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let (reads, steers) =
@@ -291,7 +291,7 @@ fn the_port_serves_mqtt_and_azures_routes_and_nothing_else() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_named() {
+fn startup_error_names_the_port_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let any = "127.0.0.1:0";
     let other = TcpListener::bind(any).unwrap();
@@ -330,7 +330,7 @@ fn a_standby_serves_back_offices_through_the_active_node() {
 }
 
 #[test]
-fn queries_are_answered_in_pages_and_what_is_not_served_is_refused_by_name() {
+fn queries_are_paged_and_unsupported_ones_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "read" }));
@@ -373,7 +373,7 @@ fn queries_are_answered_in_pages_and_what_is_not_served_is_refused_by_name() {
 }
 
 #[test]
-fn a_device_keeps_the_keys_that_it_had_at_its_hub_until_it_is_given_others() {
+fn imported_keys_work_until_replaced_or_the_device_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "operate" }));
@@ -411,7 +411,7 @@ fn a_device_keeps_the_keys_that_it_had_at_its_hub_until_it_is_given_others() {
 }
 
 #[test]
-fn what_would_not_be_kept_is_refused() {
+fn invalid_device_and_twin_writes_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "operate" }));
@@ -439,7 +439,7 @@ fn what_would_not_be_kept_is_refused() {
 }
 
 #[test]
-fn a_device_with_a_certificate_is_shown_with_it_until_it_is_given_keys() {
+fn certificate_is_shown_and_accepted_until_keys_replace_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(&dir.path().join("data"));
     let key = policy(&node, "office", json!({ "scope": "operate" }));
@@ -464,7 +464,7 @@ fn a_device_with_a_certificate_is_shown_with_it_until_it_is_given_keys() {
 }
 
 #[test]
-fn a_registration_that_was_cut_off_is_ended_by_the_same_request() {
+fn repeating_an_interrupted_registration_completes_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "operate" }));
@@ -481,7 +481,7 @@ fn a_registration_that_was_cut_off_is_ended_by_the_same_request() {
 }
 
 #[test]
-fn routes_for_devices_and_of_aws_are_refused_by_name_before_the_token() {
+fn device_and_aws_routes_are_refused_with_a_reason_before_authentication() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     for (path, name) in [

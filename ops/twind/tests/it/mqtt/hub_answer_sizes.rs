@@ -6,7 +6,7 @@ use super::hub::node;
 use super::hub_by_hand::Office;
 
 #[test]
-fn a_query_that_repeats_a_field_is_refused_and_a_long_answer_arrives_whole() {
+fn oversized_query_result_is_refused_and_a_large_one_arrives_whole() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::of_site(&node, "default");

@@ -56,7 +56,7 @@ impl<'a> Office<'a> {
 }
 
 #[test]
-fn a_device_is_registered_with_what_a_hub_passes_over_and_shown_without_null_for_a_time() {
+fn registration_ignores_unknown_members_and_times_are_never_null() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
@@ -83,7 +83,7 @@ fn a_device_is_registered_with_what_a_hub_passes_over_and_shown_without_null_for
 }
 
 #[test]
-fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
+fn patch_works_by_method_override_and_resends_unchanged_values() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
@@ -128,7 +128,7 @@ fn echo_call(device: &mut Client) -> String {
 }
 
 #[test]
-fn a_call_has_the_payload_that_was_written_or_none() {
+fn method_payload_is_delivered_as_written_or_omitted() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
@@ -165,7 +165,7 @@ fn a_call_has_the_payload_that_was_written_or_none() {
 }
 
 #[test]
-fn provisioning_over_https_is_refused_by_name() {
+fn provisioning_over_https_is_refused_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let (status, refused) = Office::new(&node).ask("PUT /0ne0000/registrations/lamp-7/register", "", "{}");

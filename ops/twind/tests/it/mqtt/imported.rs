@@ -30,7 +30,7 @@ fn sign_in(node: &Node, device: &str, password: &str) -> u8 {
 }
 
 #[test]
-fn devices_sign_in_with_what_they_had_at_their_hub_and_those_that_cannot_are_named() {
+fn imported_credentials_work_and_locked_out_devices_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let [own, other] = ["valve-2", "other"].map(|name| Certificate::new(dir.path(), name));
@@ -78,7 +78,7 @@ fn devices_sign_in_with_what_they_had_at_their_hub_and_those_that_cannot_are_nam
 }
 
 #[test]
-fn a_certificate_takes_the_place_of_all_keys_and_no_import_brings_them_back() {
+fn certificate_replaces_keys_and_an_import_does_not_restore_them() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let lamp = [exported("lamp-7", "enabled", &keys())];
@@ -96,7 +96,7 @@ fn a_certificate_takes_the_place_of_all_keys_and_no_import_brings_them_back() {
 }
 
 #[test]
-fn keys_are_taken_over_only_from_who_may_register_devices() {
+fn importing_keys_requires_the_operate_scope() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let (status, made) = node.twind.request("POST", "tokens", Some(json!({ "name": "steers", "scope": "steer" })));

@@ -12,7 +12,7 @@ fn sign_in(node: &Node, device: &str, key: &str) -> u8 {
 }
 
 #[test]
-fn a_token_that_deletes_and_makes_twins_lets_no_device_in() {
+fn recreating_a_twin_does_not_lift_a_lockout() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let (stolen, replaced) = (node.register("lamp-7"), node.register("lamp-8"));
@@ -40,7 +40,7 @@ fn a_token_that_deletes_and_makes_twins_lets_no_device_in() {
 }
 
 #[test]
-fn after_a_rotation_old_keys_work_as_long_as_was_said() {
+fn old_keys_work_only_during_the_rotation_overlap() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let first = node.register("lamp-7");

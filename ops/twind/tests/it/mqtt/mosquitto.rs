@@ -25,7 +25,7 @@ fn are_installed() -> bool {
 }
 
 #[test]
-fn a_client_that_names_no_protocol_in_tls_is_served_at_the_port_of_https_too() {
+fn client_without_alpn_is_served_on_the_https_port() {
     if !are_installed() {
         return;
     }
@@ -38,7 +38,7 @@ fn a_client_that_names_no_protocol_in_tls_is_served_at_the_port_of_https_too() {
 }
 
 #[test]
-fn mosquittos_clients_report_and_hear_the_desired_state() {
+fn mosquitto_clients_report_and_receive_desired_state() {
     if !are_installed() {
         return;
     }

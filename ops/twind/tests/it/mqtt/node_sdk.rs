@@ -9,7 +9,7 @@ use super::hub::{BackOffice, node, policy};
 use super::sdk::Device;
 
 #[test]
-fn a_device_of_the_sdk_for_node_reports_hears_and_answers_also_after_the_node_was_killed() {
+fn nodejs_device_sdk_reports_receives_and_answers_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -43,7 +43,7 @@ fn a_device_of_the_sdk_for_node_reports_hears_and_answers_also_after_the_node_wa
 }
 
 #[test]
-fn a_back_office_of_the_sdk_for_node_registers_steers_and_calls() {
+fn nodejs_service_sdk_registers_updates_calls_and_queries() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "operate" }));

@@ -46,7 +46,7 @@ impl All {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_through_any_way_is_seen_by_all_others() {
+async fn change_through_any_interface_is_seen_by_all_others() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(&dir.path().join("data"));
     let key = policy(&node, "office", json!({ "scope": "operate" }));

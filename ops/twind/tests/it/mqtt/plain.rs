@@ -8,7 +8,7 @@ use super::client::Client;
 use crate::full_disk::Disk;
 
 #[test]
-fn a_plain_client_reports_and_hears_the_current_desired_state_on_subscribing() {
+fn plain_client_reports_and_receives_desired_state_on_subscribing() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -37,7 +37,7 @@ fn a_plain_client_reports_and_hears_the_current_desired_state_on_subscribing() {
 }
 
 #[test]
-fn what_is_refused_is_told_and_changes_nothing() {
+fn invalid_report_gets_a_refusal_and_forbidden_publish_disconnects() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -61,7 +61,7 @@ fn what_is_refused_is_told_and_changes_nothing() {
 }
 
 #[test]
-fn the_audit_log_has_what_a_device_may_not_do() {
+fn forbidden_topics_and_qos_2_are_audited() {
     let topic = |topic: &str| [&[0, topic.len() as u8][..], topic.as_bytes()].concat();
     let (own, other) = (topic("twins/lamp-7/reported"), topic("twins/lamp-8/reported"));
     for (first, body, told) in [
@@ -96,7 +96,7 @@ fn subscriptions_outlive_connections_and_the_node_and_end_with_a_clean_session()
 }
 
 #[test]
-fn a_device_that_only_publishes_has_a_session_also_after_the_node_was_killed() {
+fn session_without_subscriptions_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -110,7 +110,7 @@ fn a_device_that_only_publishes_has_a_session_also_after_the_node_was_killed() {
 }
 
 #[test]
-fn two_devices_of_one_name_are_told_of_also_where_they_share_an_address() {
+fn duplicate_device_id_is_audited_even_from_one_address() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -123,7 +123,7 @@ fn two_devices_of_one_name_are_told_of_also_where_they_share_an_address() {
 }
 
 #[test]
-fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect() {
+fn will_is_published_on_connection_loss_but_not_after_disconnect() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let (key, mut events) = (node.register("lamp-7"), node.events());
@@ -162,7 +162,7 @@ fn online(node: &Node, device: &str) -> Client {
 }
 
 #[test]
-fn the_will_of_a_device_that_is_locked_out_is_published() {
+fn will_of_a_disabled_device_is_published() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let _stays = online(&node, "lamp-7");
@@ -172,7 +172,7 @@ fn the_will_of_a_device_that_is_locked_out_is_published() {
 }
 
 #[test]
-fn a_will_that_a_full_disk_refuses_is_published_once_there_is_room() {
+fn will_refused_by_a_full_disk_is_published_once_space_is_free() {
     let Some(disk) = Disk::new("400m") else { return };
     let node = Node::start(&disk.data_dir());
     let lost = online(&node, "lamp-7");

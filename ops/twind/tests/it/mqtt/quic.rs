@@ -62,7 +62,7 @@ impl Write for QuicStream {
 }
 
 #[test]
-fn a_device_speaks_mqtt_over_quic_on_the_port_of_the_same_number() {
+fn mqtt_works_over_quic_on_the_same_port_number() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -93,7 +93,7 @@ fn a_device_speaks_mqtt_over_quic_on_the_port_of_the_same_number() {
 }
 
 #[test]
-fn a_crowd_that_opens_no_stream_keeps_no_device_out() {
+fn idle_quic_connections_do_not_lock_out_devices() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");

@@ -42,7 +42,7 @@ fn until_state(node: &Node, id: &str, state: &Value) {
 }
 
 #[test]
-fn a_device_of_azures_sdk_is_watched() {
+fn azure_sdk_telemetry_opens_alarms_and_connection_loss_shows_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     let Some(mut device) = Device::start(&node, "fridge", &node.register("fridge")) else { return };
@@ -55,7 +55,7 @@ fn a_device_of_azures_sdk_is_watched() {
 }
 
 #[test]
-fn a_device_of_awss_sdk_is_watched() {
+fn aws_sdk_telemetry_opens_alarms_and_connection_loss_shows_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     let certificate = Certificate::new(dir.path(), "fridge");
@@ -69,7 +69,7 @@ fn a_device_of_awss_sdk_is_watched() {
 }
 
 #[test]
-fn a_plain_client_is_watched_and_may_leave_on_purpose() {
+fn plain_telemetry_opens_alarms_and_only_connection_loss_shows_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     let key = node.register("fridge");
@@ -84,7 +84,7 @@ fn a_plain_client_is_watched_and_may_leave_on_purpose() {
 }
 
 #[test]
-fn aws_clients_share_a_certificate_and_one_for_all_things_attaches_none() {
+fn aws_clients_share_an_attachment_and_a_site_wide_certificate_attaches_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     let connect = |certificate: &Certificate, id: &str| {
@@ -126,7 +126,7 @@ fn post(node: &Node, authorization: &str, path: &str, body: &Value) -> (u16, Val
 }
 
 #[test]
-fn chirpstacks_uplinks_by_http_are_watched() {
+fn chirpstack_http_uplinks_open_alarms_and_silence_shows_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = watching(&dir, &json!({"preset": "chirpstack", "twin": "probe-{/deviceInfo/devEui}", "expect": "3s"}));
     assert_eq!(node.twind.request("PUT", "twins/probe-a1", Some(json!({}))).0, 201);
@@ -149,7 +149,7 @@ fn chirpstacks_uplinks_by_http_are_watched() {
 }
 
 #[test]
-fn an_unknown_value_stays_so_after_a_restore() {
+fn unknown_value_stays_unknown_after_a_restore() {
     let dir = tempfile::tempdir().unwrap();
     let node =
         watching(&dir, &json!({"twin": "{/id}", "reported": {"*": "/values"}, "valid": {"temperature": "-40..60"}}));
@@ -168,7 +168,7 @@ fn an_unknown_value_stays_so_after_a_restore() {
 }
 
 #[test]
-fn a_device_that_has_left_on_purpose_keeps_its_site_from_being_offline() {
+fn cleanly_disconnected_device_keeps_its_site_from_showing_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     Client::signed_in(&node, "sleeper", &node.register("sleeper"), true).send(0xe0, &[]);
@@ -182,7 +182,7 @@ fn a_device_that_has_left_on_purpose_keeps_its_site_from_being_offline() {
 }
 
 #[test]
-fn a_vendors_list_is_split_and_a_report_token_reaches_only_its_route_and_site() {
+fn message_list_is_split_and_a_report_token_reaches_only_its_route_and_site() {
     let dir = tempfile::tempdir().unwrap();
     let map = json!({
         "twin": "probe-{/sensorID}", "each": "/sensorMessages", "time": "/messageDate", "zone": "UTC",

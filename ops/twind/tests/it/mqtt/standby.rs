@@ -104,7 +104,7 @@ fn a_standby_serves_devices_through_the_active_node() {
 }
 
 #[test]
-fn devices_come_again_when_another_node_is_active_and_wait_while_none_is() {
+fn devices_reconnect_after_a_leader_change_and_get_unavailable_without_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = two(&dir);
     let key = first.register("lamp-7");

@@ -7,7 +7,7 @@ use super::Node;
 use super::client::{Client, tls, trusting};
 
 #[test]
-fn a_crowd_that_says_nothing_keeps_no_device_out() {
+fn idle_tcp_connections_do_not_lock_out_devices() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -20,7 +20,7 @@ fn a_crowd_that_says_nothing_keeps_no_device_out() {
 }
 
 #[test]
-fn a_crowd_that_agrees_on_tls_and_says_nothing_keeps_no_device_out() {
+fn idle_tls_connections_do_not_lock_out_devices() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -43,7 +43,7 @@ fn a_crowd_that_agrees_on_tls_and_says_nothing_keeps_no_device_out() {
 
 #[test]
 #[ignore = "a siege: `.ci/run long` runs it"]
-fn a_fleet_that_comes_at_once_after_a_restart_is_let_in() {
+fn fleet_that_reconnects_at_once_after_a_restart_is_admitted() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     // More devices than the limit for unauthenticated connections.
@@ -74,7 +74,7 @@ fn a_fleet_that_comes_at_once_after_a_restart_is_let_in() {
 }
 
 #[test]
-fn what_is_no_sign_in_ends_the_connection() {
+fn connection_without_a_valid_connect_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");

@@ -55,7 +55,7 @@ fn told(client: &mut Client) -> DisconnectReasonCode {
 }
 
 #[test]
-fn a_client_of_mqtt_5_is_told_what_holds_and_why_a_message_was_refused() {
+fn connack_states_the_limits_and_puback_the_refusal_reason() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -86,7 +86,7 @@ fn a_client_of_mqtt_5_is_told_what_holds_and_why_a_message_was_refused() {
 }
 
 #[test]
-fn a_client_of_mqtt_5_hears_what_it_asked_for_and_no_more_than_it_takes() {
+fn retain_handling_and_maximum_packet_size_are_honoured() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -111,7 +111,7 @@ fn a_client_of_mqtt_5_hears_what_it_asked_for_and_no_more_than_it_takes() {
 }
 
 #[test]
-fn a_client_of_mqtt_5_learns_why_it_has_to_go() {
+fn connack_and_disconnect_carry_reason_codes() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
@@ -140,7 +140,7 @@ fn a_client_of_mqtt_5_learns_why_it_has_to_go() {
 }
 
 #[test]
-fn a_client_of_mqtt_5_may_ask_for_its_will_as_it_leaves() {
+fn disconnect_with_will_message_publishes_the_will() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let mut leaving = connect(&node.register("lamp-7"));

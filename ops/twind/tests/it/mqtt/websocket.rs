@@ -36,7 +36,7 @@ fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) 
 }
 
 #[test]
-fn a_device_of_azures_sdk_for_python_does_all_by_a_websocket() {
+fn azure_python_sdk_works_over_a_websocket() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = node.register("lamp-7");
@@ -45,7 +45,7 @@ fn a_device_of_azures_sdk_for_python_does_all_by_a_websocket() {
 }
 
 #[test]
-fn a_device_of_azures_sdk_for_node_does_all_by_a_websocket() {
+fn azure_nodejs_sdk_works_over_a_websocket() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = node.register("lamp-7");
@@ -54,7 +54,7 @@ fn a_device_of_azures_sdk_for_node_does_all_by_a_websocket() {
 }
 
 #[test]
-fn a_standby_sends_a_device_on_that_came_by_a_websocket() {
+fn standby_forwards_a_websocket_device() {
     let dir = tempfile::tempdir().unwrap();
     let (at, own, host) = (free_udp().to_string(), free_udp().to_string(), unused_host());
     let active = Node::start_with(&dir.path().join("n1"), &["--node-name", "n1", "--peer", &at]);
@@ -66,7 +66,7 @@ fn a_standby_sends_a_device_on_that_came_by_a_websocket() {
 }
 
 #[test]
-fn who_signs_in_with_signature_4_is_told_what_is_served() {
+fn signature_4_upgrade_is_refused_with_advice() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let mut stream = tls(Ipv4Addr::LOCALHOST, &node, trusting(&node), (443, "http/1.1"));
@@ -89,7 +89,7 @@ fn who_signs_in_with_signature_4_is_told_what_is_served() {
 }
 
 #[test]
-fn awss_sdk_is_refused_where_it_signs_in_with_signature_4() {
+fn aws_sdk_with_signature_4_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = (node(dir.path()), Certificate::new(dir.path(), "lamp-8"));
     let Some(mut client) = Device::start_aws(&node, 3, None, "app", &certificate) else { return };

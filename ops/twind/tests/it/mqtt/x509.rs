@@ -25,7 +25,7 @@ fn refusals(node: &Node) -> String {
 }
 
 #[test]
-fn a_device_of_azures_sdk_signs_in_with_its_certificate_and_not_with_anothers() {
+fn azure_sdk_authenticates_only_with_its_own_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let [lamp, other] = ["lamp-7", "lamp-8"].map(|name| Certificate::new(dir.path(), name));
@@ -40,7 +40,7 @@ fn a_device_of_azures_sdk_signs_in_with_its_certificate_and_not_with_anothers() 
 }
 
 #[test]
-fn a_certificate_holds_until_it_ends_or_a_key_or_another_one_takes_its_place() {
+fn certificate_is_valid_until_it_expires_or_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));
     let lamp = Certificate::new(dir.path(), "lamp-7");
@@ -81,7 +81,7 @@ fn version_1(key: &KeyPair) -> Vec<u8> {
 }
 
 #[test]
-fn a_version_1_certificate_signs_in_only_with_its_key() {
+fn version_1_certificate_authenticates_only_with_its_private_key() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
