@@ -13,7 +13,7 @@ use twin_transports::server::SessionBackend;
 use crate::ended::{DISABLED, GROUP_ENDED, KEY_REPLACED, OTHER_CREDENTIALS, TOKEN_ENDED};
 use crate::groups::GroupEvidence;
 use crate::keys::{DeviceKey, MasterKey};
-use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
+use crate::limits::{LOGIN_CHECK_BATCH, LOGIN_CHECK_INTERVAL};
 use crate::options::CredentialLookup;
 use crate::serve::MqttServerState;
 
@@ -62,23 +62,23 @@ impl LoginEvidence {
 }
 
 /// Checks the logins of all connected devices periodically, until the server stops.
-pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(server: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = sleep_until(Instant::now() + ADMISSIONS_EVERY) => {}
+            () = sleep_until(Instant::now() + LOGIN_CHECK_INTERVAL) => {}
         }
-        let connected = door.sites.connected();
-        for some in connected.chunks(ADMISSIONS_AT_ONCE) {
-            let now = door.options.clock.wall();
-            let master = (door.options.master_key)();
-            let groups = door.options.certificates.groups();
+        let connected = server.sites.connected();
+        for some in connected.chunks(LOGIN_CHECK_BATCH) {
+            let now = server.options.clock.wall();
+            let master = (server.options.master_key)();
+            let groups = server.options.certificates.groups();
             for (site, device, link) in some {
                 let Some(evidence) = link.admission() else { continue };
                 let has_lost_group =
                     groups.as_ref().is_some_and(|groups| evidence.has_lost_group(groups, device, site));
                 let ended = evidence
-                    .ended(device, &*door.options.certificates, master.as_ref(), now)
+                    .ended(device, &*server.options.certificates, master.as_ref(), now)
                     .or(has_lost_group.then_some(GROUP_ENDED));
                 if let Some(why) = ended {
                     link.end(why);
@@ -127,7 +127,7 @@ mod tests {
         let key = Some(MasterKey::new(&old).device(&lamp));
         let admission = LoginEvidence { key, credentials: own.clone(), token_ends_at: None, group: None };
         let rotated = |former| {
-            let master = MasterKey::new(&new).beside(former);
+            let master = MasterKey::new(&new).with_previous(former);
             admission.ended(&lamp, &Registered(Some(own.clone())), Some(&master), WallTime::new(100))
         };
         assert_eq!((rotated(Some(&old)), rotated(None)), (None, Some(KEY_REPLACED)));

@@ -46,7 +46,7 @@ pub(crate) enum AzureMessageKind<'a> {
 }
 
 /// Parses a topic; `None` if this device may not publish to it.
-pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<AzureMessageKind<'a>> {
+pub(crate) fn parse_topic<'a>(topic: &'a str, device: &TwinId) -> Option<AzureMessageKind<'a>> {
     let request = |fields| field(fields, "$rid");
     if let Some(fields) = topic.strip_prefix("$iothub/twin/GET/?") {
         return Some(AzureMessageKind::GetTwin { request: request(fields)? });
@@ -108,17 +108,17 @@ fn desired_patch(ops: Vec<Op>, to: Version) -> Vec<u8> {
     let mut patch = Value::empty_object();
     for op in ops {
         match op {
-            Op::Remove { path } => *place(&mut patch, path.keys()) = Value::Null,
-            Op::Set { path, value } => *place(&mut patch, path.keys()) = value,
+            Op::Remove { path } => *member_at(&mut patch, path.keys()) = Value::Null,
+            Op::Set { path, value } => *member_at(&mut patch, path.keys()) = value,
             // Merge, so that the `null`s of earlier removals below this path stay in the patch.
-            Op::Replace { path, value } => merge_patch(place(&mut patch, path.keys()), value),
+            Op::Replace { path, value } => merge_patch(member_at(&mut patch, path.keys()), value),
         }
     }
-    *place(&mut patch, &["$version".into()]) = Value::Number(Number::Integer(short_version(to.get()).into()));
+    *member_at(&mut patch, &["$version".into()]) = Value::Number(Number::Integer(short_version(to.get()).into()));
     to_compact(&patch).into_bytes()
 }
 
-fn place<'a>(mut at: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
+fn member_at<'a>(mut at: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
     for key in keys {
         if !matches!(at, Value::Object(_)) {
             *at = Value::empty_object();
@@ -202,7 +202,7 @@ pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -
 ///
 /// In this form a binary body can be stored, and earlier releases can publish the will.
 pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
-    let AzureMessageKind::Telemetry { properties } = said(&will.topic, device)? else { return None };
+    let AzureMessageKind::Telemetry { properties } = parse_topic(&will.topic, device)? else { return None };
     let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));
     let topic = TopicName::try_from(plain::topic(device, &format!("events/{TELEMETRY}")).as_str()).ok()?;
     Some(MqttWill { qos: QoS::Level1, topic, payload: event.to_text().into() })
@@ -222,22 +222,25 @@ mod tests {
     #[test]
     fn a_device_publishes_to_its_own_topics_only() {
         let lamp = lamp();
-        let said = |topic| said(topic, &lamp);
-        assert_eq!(said("$iothub/twin/GET/?$rid=a-1"), Some(AzureMessageKind::GetTwin { request: "a-1" }));
+        let parse_topic = |topic| parse_topic(topic, &lamp);
+        assert_eq!(parse_topic("$iothub/twin/GET/?$rid=a-1"), Some(AzureMessageKind::GetTwin { request: "a-1" }));
         assert_eq!(
-            said("$iothub/twin/PATCH/properties/reported/?$rid=2&x=1"),
+            parse_topic("$iothub/twin/PATCH/properties/reported/?$rid=2&x=1"),
             Some(AzureMessageKind::Report { request: "2" })
         );
         let answer = AzureMessageKind::Answer { status: 200, call: CallNo::new(5) };
-        assert_eq!(said("$iothub/methods/res/200/?$rid=5"), Some(answer));
+        assert_eq!(parse_topic("$iothub/methods/res/200/?$rid=5"), Some(answer));
         // The C SDK responds with -1 to a method that the device does not have.
         let unknown = AzureMessageKind::Answer { status: -1, call: CallNo::new(5) };
-        assert_eq!(said("$iothub/methods/res/-1/?$rid=5"), Some(unknown));
-        assert_eq!(said("devices/lamp-7/messages/events/a=1"), Some(AzureMessageKind::Telemetry { properties: "a=1" }));
-        assert_eq!(said("devices/lamp-7/messages/events"), Some(AzureMessageKind::Telemetry { properties: "" }));
+        assert_eq!(parse_topic("$iothub/methods/res/-1/?$rid=5"), Some(unknown));
+        assert_eq!(
+            parse_topic("devices/lamp-7/messages/events/a=1"),
+            Some(AzureMessageKind::Telemetry { properties: "a=1" })
+        );
+        assert_eq!(parse_topic("devices/lamp-7/messages/events"), Some(AzureMessageKind::Telemetry { properties: "" }));
         for foreign in ["devices/lamp-70/messages/events/", "devices/lamp-7/messages/eventsx", "$iothub/twin/GET/", "x"]
         {
-            assert_eq!(said(foreign), None, "{foreign}");
+            assert_eq!(parse_topic(foreign), None, "{foreign}");
         }
     }
 

@@ -94,7 +94,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
     }
 
     /// Reports a refused message to the audit log.
-    pub(crate) fn tell_refused(&self, how: &str) {
+    pub(crate) fn audit_refusal(&self, how: &str) {
         self.backend.device_message_refused(&self.sender.gateway, self.device.as_str(), how);
     }
 }

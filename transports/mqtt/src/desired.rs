@@ -1,8 +1,8 @@
 //! Delivers desired changes to a device in order, starting after the last version that it has.
 //!
 //! A change counts as delivered once the device has acknowledged it. QoS 0 has no acknowledgement, so there a change
-//! counts once the device sends any packet at least `HEARD_AFTER` later, which a dead connection could not carry. A
-//! change that does not count as delivered is resent on the next connection.
+//! counts once the device sends any packet at least `QOS0_CONFIRM_DELAY` later, which a dead connection could not
+//! carry. A change that does not count as delivered is resent on the next connection.
 
 use mqtt_proto::{Pid, QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,7 +17,7 @@ use twin_transports::server::SessionBackend;
 
 use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
-use crate::limits::HEARD_AFTER;
+use crate::limits::QOS0_CONFIRM_DELAY;
 use crate::login::TopicDialect;
 use crate::session::{DeviceSession, unreadable};
 use crate::{azure, plain};
@@ -41,11 +41,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Sends the next desired change, if the device is behind.
     pub(crate) async fn send_desired(&mut self, qos: QoS) -> Result<(), DisconnectReason> {
         let is_first = self.known == Version::default();
-        let news = match self.login.dialect {
-            TopicDialect::Azure => self.azure_news(is_first).await?,
-            TopicDialect::Plain => self.plain_news().await?,
+        let change = match self.login.dialect {
+            TopicDialect::Azure => self.next_azure_change(is_first).await?,
+            TopicDialect::Plain => self.next_plain_change().await?,
         };
-        let Some(DesiredNotification { topic, removals, payload, version }) = news else { return Ok(()) };
+        let Some(DesiredNotification { topic, removals, payload, version }) = change else { return Ok(()) };
         if let Some(removals) = removals {
             // QoS 0 suffices: a device that acknowledges the next message on this connection has also received this
             // one.
@@ -62,19 +62,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             }
             tracing::info!(device = %self.login.device, bytes, "desired state not sent: it exceeds the device's maximum packet size");
         } else if qos == QoS::Level0 {
-            self.unheard = Some(UnackedDesiredChange { version, sent_at: Instant::now() });
+            self.unacked_qos0 = Some(UnackedDesiredChange { version, sent_at: Instant::now() });
         }
         Ok(())
     }
 
-    async fn azure_news(&mut self, is_first: bool) -> Result<Option<DesiredNotification>, DisconnectReason> {
-        let delta = match self.asking.link.next_update(self.known) {
+    async fn next_azure_change(&mut self, is_first: bool) -> Result<Option<DesiredNotification>, DisconnectReason> {
+        let delta = match self.commands.link.next_update(self.known) {
             Some(ops) => {
                 let from = self.known;
                 let to = self.known.next();
                 DesiredDelta { from, to, snapshot: false, ops, renewed: Vec::new() }
             }
-            None => match self.asking.ask(TwinCommand::ReadDelta { since: self.known }, 0).await? {
+            None => match self.commands.ask(TwinCommand::ReadDelta { since: self.known }, 0).await? {
                 Ok(CommandAnswer::Delta(delta)) => delta,
                 Ok(other) => return Err(DisconnectReason::NotTaken(unexpected(&other))),
                 Err(refusal) => return Err(DisconnectReason::NotTaken(refusal)),
@@ -95,8 +95,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         Ok(Some(DesiredNotification { topic, removals, payload, version }))
     }
 
-    async fn plain_news(&mut self) -> Result<Option<DesiredNotification>, DisconnectReason> {
-        let view = self.asking.view().await?;
+    async fn next_plain_change(&mut self) -> Result<Option<DesiredNotification>, DisconnectReason> {
+        let view = self.commands.view().await?;
         let version = view.desired_version().map_err(unreadable)?;
         if version == self.known {
             return Ok(None);
@@ -109,8 +109,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Handles any packet from the device as proof that the last QoS 0 change arrived, if that was sent long enough
     /// ago.
-    pub(crate) async fn is_there(&mut self) -> Result<(), DisconnectReason> {
-        match self.unheard.take_if(|unheard| unheard.sent_at.elapsed() >= HEARD_AFTER) {
+    pub(crate) async fn confirm_qos0_delivery(&mut self) -> Result<(), DisconnectReason> {
+        match self.unacked_qos0.take_if(|unacked_qos0| unacked_qos0.sent_at.elapsed() >= QOS0_CONFIRM_DELAY) {
             Some(UnackedDesiredChange { version, .. }) => self.delivered(version).await,
             None => Ok(()),
         }
@@ -127,18 +127,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Records that the device has `desired` up to `version`. Does not wait for the commit: if the record is lost, the
     /// change is only sent again.
     async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
-        let heard = self.kept.heard(self.login.dialect, self.delivered, version);
-        let is_behind = heard != self.kept;
+        let updated = self.stored.after_delivery(self.login.dialect, self.delivered, version);
+        let is_behind = updated != self.stored;
         if is_behind && self.login.dialect == TopicDialect::Plain {
             // Store the lag first, so that the twin never shows a version as delivered over Azure's topics that was
             // not.
-            self.keep(heard).await?;
+            self.store_subscriptions(updated).await?;
         }
-        let command = TwinCommand::DesiredDelivered { gateway: self.asking.sender.gateway.clone(), version };
-        self.asking.backend.submit(&self.login.device, command, 0, ReplyHandle::once(|_| ()));
+        let command = TwinCommand::DesiredDelivered { gateway: self.commands.sender.gateway.clone(), version };
+        self.commands.backend.submit(&self.login.device, command, 0, ReplyHandle::once(|_| ()));
         self.delivered = self.delivered.max(version);
         if is_behind && self.login.dialect == TopicDialect::Azure {
-            self.keep(heard).await?;
+            self.store_subscriptions(updated).await?;
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     /// Reads the next PUBLISH, asserts that it has this payload, and returns its packet id.
-    async fn hears(device: &mut DuplexStream, payload: &[u8]) -> [u8; 2] {
+    async fn expect_publish(device: &mut DuplexStream, payload: &[u8]) -> [u8; 2] {
         let mut head = [0; 2];
         device.read_exact(&mut head).await.unwrap();
         let mut body = vec![0; head[1].into()];
@@ -200,13 +200,13 @@ mod tests {
             _ => Ok(CommandAnswer::Done),
         };
         let (session, mut device) = session(answer, None);
-        let link = session.asking.link.clone();
+        let link = session.commands.link.clone();
         let running = tokio::spawn(session.run());
         device.write_all(&[&b"\x82\x17\x00\x05\x00\x12twins/lamp/desired"[..], &[1]].concat()).await.unwrap();
         let mut suback = [0; 5];
         device.read_exact(&mut suback).await.unwrap();
         assert_eq!(suback, [0x90, 3, 0, 5, 1]);
-        let first = hears(&mut device, br#"{"price":3}"#).await;
+        let first = expect_publish(&mut device, br#"{"price":3}"#).await;
         for _ in 0..4 {
             sleep_until(Instant::now() + ANSWER_TIMEOUT / 2 + Duration::from_secs(1)).await;
             device.write_all(&[0xC0, 0]).await.unwrap();
@@ -214,7 +214,7 @@ mod tests {
         }
         desire(&twin, 4);
         link.desired_changed();
-        assert_ne!(hears(&mut device, br#"{"price":4}"#).await, first);
+        assert_ne!(expect_publish(&mut device, br#"{"price":4}"#).await, first);
         device.write_all(&[0xE0, 0]).await.unwrap();
         assert!(matches!(running.await.unwrap(), DisconnectReason::Left));
     }

@@ -20,7 +20,7 @@ use crate::site::SiteGateway;
 /// A device's registration in its site's gateway. Dropping it unregisters and detaches the device.
 pub(crate) struct SiteDeviceGuard<B: SessionBackend> {
     pub(crate) site: Arc<SiteGateway>,
-    pub(crate) asking: TwinCommandSender<B>,
+    pub(crate) commands: TwinCommandSender<B>,
 }
 
 impl<B: SessionBackend> SiteDeviceGuard<B> {
@@ -29,7 +29,7 @@ impl<B: SessionBackend> SiteDeviceGuard<B> {
     /// Nothing is declared if the node closed the connection while the login was still valid. The device gets time to
     /// reconnect, and the health feature notices if it does not.
     pub(crate) fn declare_end(&self, ended: &DisconnectReason) {
-        let TwinCommandSender { backend, device, link, sender } = &self.asking;
+        let TwinCommandSender { backend, device, link, sender } = &self.commands;
         let availability = match ended {
             DisconnectReason::Left => DeviceAvailability::left(),
             DisconnectReason::Closed(why) if why == DISABLED => DeviceAvailability::left(),
@@ -45,7 +45,7 @@ impl<B: SessionBackend> SiteDeviceGuard<B> {
 
 impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
     fn drop(&mut self) {
-        let TwinCommandSender { backend, device, link, sender } = &self.asking;
+        let TwinCommandSender { backend, device, link, sender } = &self.commands;
         self.site.leave(device, link);
         // Close the mailbox to new calls. The queued calls were never sent, so they can be answered with `NotHere`.
         link.end("the connection was closed");

@@ -47,13 +47,13 @@ pub(crate) struct PacketDecoder {
     buffer: BytesMut,
     bytes_max: usize,
     skipping: Option<OversizedMessage>,
-    terms: ConnectionParameters,
+    parameters: ConnectionParameters,
     /// Memory budget for packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
-    room: Option<Arc<Semaphore>>,
+    budget: Option<Arc<Semaphore>>,
     /// This connection's share of the budget for the packet that is being read.
     reserved: Option<OwnedSemaphorePermit>,
     /// The share of the budget for the last decoded packet, held while the caller processes it.
-    in_hand: Option<OwnedSemaphorePermit>,
+    processing: Option<OwnedSemaphorePermit>,
 }
 
 /// An oversized message whose payload is being discarded. Only its header is kept.
@@ -69,16 +69,16 @@ impl PacketDecoder {
             buffer: BytesMut::new(),
             bytes_max,
             skipping: None,
-            terms: ConnectionParameters::of_version3(false),
-            room: None,
+            parameters: ConnectionParameters::of_version3(false),
+            budget: None,
             reserved: None,
-            in_hand: None,
+            processing: None,
         }
     }
 
     /// The parameters of the CONNECT packet, once that has been decoded.
-    pub(crate) fn terms(&self) -> &ConnectionParameters {
-        &self.terms
+    pub(crate) fn parameters(&self) -> &ConnectionParameters {
+        &self.parameters
     }
 
     /// The size of the largest packet that is accepted.
@@ -91,8 +91,8 @@ impl PacketDecoder {
     }
 
     /// Sets the shared memory budget for packets above [`PACKET_BYTES_MAX`].
-    pub(crate) fn set_room(&mut self, room: Arc<Semaphore>) {
-        self.room = Some(room);
+    pub(crate) fn set_budget(&mut self, budget: Arc<Semaphore>) {
+        self.budget = Some(budget);
     }
 
     /// Whether the next packet has arrived completely.
@@ -106,7 +106,7 @@ impl PacketDecoder {
     }
 
     /// The bytes received but not yet consumed.
-    pub(crate) fn untaken(&self) -> &[u8] {
+    pub(crate) fn unconsumed(&self) -> &[u8] {
         &self.buffer
     }
 
@@ -119,7 +119,7 @@ impl PacketDecoder {
 
     /// Consumes and returns the next packet, if it is complete.
     pub(crate) fn take(&mut self) -> Result<Option<ClientPacket>, FrameError> {
-        self.in_hand = None;
+        self.processing = None;
         if let Some(mut skipping) = self.skipping.take() {
             let here = skipping.left.min(self.buffer.len());
             self.advance(here);
@@ -139,7 +139,7 @@ impl PacketDecoder {
             return Ok(None);
         }
         let packet = self.decode(head_len, bytes);
-        self.in_hand = self.reserved.take();
+        self.processing = self.reserved.take();
         self.advance(bytes);
         packet.map(Some)
     }
@@ -149,16 +149,16 @@ impl PacketDecoder {
         let first = self.buffer[0];
         let body = &self.buffer[head_len..bytes];
         if first != CONNECT {
-            return match self.terms.version {
+            return match self.parameters.version {
                 MqttVersion::Three => version3::decode(first, body),
-                MqttVersion::Five => version5::decode(first, body, &mut self.terms),
+                MqttVersion::Five => version5::decode(first, body, &mut self.parameters),
             };
         }
-        let (connect, terms) = match Protocol::decode(body, &mut 0)? {
+        let (connect, parameters) = match Protocol::decode(body, &mut 0)? {
             Protocol::V500 => version5::connect(first, body)?,
             Protocol::V310 | Protocol::V311 => version3::connect(body)?,
         };
-        self.terms = terms;
+        self.parameters = parameters;
         Ok(ClientPacket::Connect(connect))
     }
 
@@ -168,8 +168,8 @@ impl PacketDecoder {
         let first = self.buffer[0];
         let topic_end = head_len + SKIPPED_TOPIC_BYTES_MAX;
         // An MQTT 5 client knows the limit from the CONNACK.
-        let is_told = self.terms.version == MqttVersion::Five;
-        if first >> 4 != 3 || is_told || self.bytes_max < PACKET_BYTES_MAX || bytes > SKIPPED_BYTES_MAX {
+        let knows_limit = self.parameters.version == MqttVersion::Five;
+        if first >> 4 != 3 || knows_limit || self.bytes_max < PACKET_BYTES_MAX || bytes > SKIPPED_BYTES_MAX {
             return Err(FrameError::TooLarge { bytes, max: self.bytes_max });
         }
         if self.buffer.len() < topic_end {
@@ -208,9 +208,9 @@ impl PacketDecoder {
 
     /// Waits for a share of the memory budget for the packet at the start of the buffer.
     async fn reserve(&mut self) {
-        if let (Some(room), Ok(Some((head_len, body_len)))) = (&self.room, lengths(&self.buffer)) {
+        if let (Some(budget), Ok(Some((head_len, body_len)))) = (&self.budget, lengths(&self.buffer)) {
             // The semaphore is never closed.
-            self.reserved = room.clone().acquire_many_owned((head_len + body_len) as u32).await.ok();
+            self.reserved = budget.clone().acquire_many_owned((head_len + body_len) as u32).await.ok();
         }
     }
 }
@@ -303,10 +303,10 @@ mod tests {
         let topic = TopicName::try_from("a/b").unwrap();
         let publish = Publish3::new(QosPid::Level1(Pid::default()), topic, vec![b'x'; 200_000].into());
         let sent = Written::from(publish).encode().unwrap().as_ref().to_vec();
-        let room = Arc::new(Semaphore::new(300_000));
+        let budget = Arc::new(Semaphore::new(300_000));
         let connection = || {
             let mut packets = PacketDecoder::new(MESSAGE_PACKET_BYTES_MAX);
-            packets.set_room(room.clone());
+            packets.set_budget(budget.clone());
             packets
         };
         let read_on = async |packets: &mut PacketDecoder, bytes: &mut &[u8]| {
@@ -322,11 +322,11 @@ mod tests {
         assert_eq!(first.take(), Ok(None));
         read_on(&mut second, &mut bytes).await;
         drop(second);
-        assert_eq!(room.available_permits(), 300_000);
+        assert_eq!(budget.available_permits(), 300_000);
     }
 
     /// Encodes one packet of each kind that clients of this protocol level send.
-    fn spoken(level: u8) -> Vec<Vec<u8>> {
+    fn sample_packets(level: u8) -> Vec<Vec<u8>> {
         // An empty property list in MQTT 5; MQTT 3 has no such field.
         let none: &[u8] = if level == 5 { &[0] } else { &[] };
         let connect = [&b"\0\x04MQTT"[..], &[level, 0xC2, 0, 60], none, b"\0\x01i\0\x01u\0\x01p"].concat();
@@ -346,7 +346,7 @@ mod tests {
     fn decodes_mqtt_3_and_5_packets() {
         for level in [4, 5] {
             let mut packets = PacketDecoder::new(4096);
-            for packet in spoken(level) {
+            for packet in sample_packets(level) {
                 packets.buffer.extend_from_slice(&packet);
                 assert!(packets.take().unwrap().is_some(), "{level}: {packet:?}");
             }
@@ -360,7 +360,7 @@ mod tests {
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
             more in prop::collection::vec(any::<u8>(), 0..64),
         ) {
-            let [connect, packets @ ..] = &spoken(level)[..] else { unreachable!("a CONNECT is the first") };
+            let [connect, packets @ ..] = &sample_packets(level)[..] else { unreachable!("a CONNECT is the first") };
             // Decode a valid CONNECT, followed by one mutated packet of each kind (including a CONNECT) and random
             // bytes.
             for packet in packets.iter().chain([connect]) {

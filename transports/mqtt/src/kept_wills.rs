@@ -22,10 +22,10 @@ use twin_core::refusal::Refusal;
 use twin_core::will::{Will, WillChange};
 use twin_transports::server::SessionBackend;
 
-use crate::limits::{WILLS_AFTER, WILLS_LOOK_INTERVAL};
+use crate::limits::{WILLS_AFTER, WILLS_CHECK_INTERVAL};
 use crate::options::DeviceWills;
 use crate::serve::MqttServerState;
-use crate::will::last_message;
+use crate::will::will_message;
 
 /// A will that may have to be published.
 #[derive(Debug)]
@@ -63,10 +63,10 @@ impl RefusedWills {
     }
 
     /// Retries each will once, and keeps those that are refused again.
-    async fn retry<B: SessionBackend>(&self, door: &MqttServerState<B>) {
+    async fn retry<B: SessionBackend>(&self, server: &MqttServerState<B>) {
         let wills = std::mem::take(&mut *self.0.lock());
         for (device, (attachment, outcome)) in wills {
-            if settle(door, &device, attachment, outcome).await.is_err() {
+            if settle(server, &device, attachment, outcome).await.is_err() {
                 self.add(device, attachment, outcome);
             }
         }
@@ -81,22 +81,22 @@ struct InheritedWills {
 }
 
 /// Publishes wills that are due, while this node serves devices and until the server stops.
-pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(server: Arc<MqttServerState<B>>, stop: CancellationToken) {
     // Stop even in the middle of thousands of wills. The remaining ones stay stored.
-    stop.run_until_cancelled(publish_when_due(&door)).await;
+    stop.run_until_cancelled(publish_when_due(&server)).await;
 }
 
-async fn publish_when_due<B: SessionBackend>(door: &MqttServerState<B>) {
-    let mut looks = interval(WILLS_LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn publish_when_due<B: SessionBackend>(server: &MqttServerState<B>) {
+    let mut ticks = interval(WILLS_CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut wills: Option<InheritedWills> = None;
     loop {
-        looks.tick().await;
-        let Some(lead) = door.options.nodes.lead() else { continue };
-        door.refused_wills.retry(door).await;
-        let now = door.options.clock.monotonic();
+        ticks.tick().await;
+        let Some(lead) = server.options.nodes.lead() else { continue };
+        server.refused_wills.retry(server).await;
+        let now = server.options.clock.monotonic();
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
-            match door.options.nodes.wills_left().await {
+            match server.options.nodes.wills_left().await {
                 Ok(left) => {
                     let before = wills.take().map(|wills| wills.waiting).unwrap_or_default();
                     wills = Some(InheritedWills { lead, waiting: schedule(left, &before, now) });
@@ -106,7 +106,7 @@ async fn publish_when_due<B: SessionBackend>(door: &MqttServerState<B>) {
         }
         let Some(InheritedWills { waiting, .. }) = &mut wills else { continue };
         for left in waiting.extract_if(.., |left| left.due_at <= now).collect::<Vec<_>>() {
-            if let Err(later) = settle(door, &left.device, left.attachment, WillOutcome::Publish).await {
+            if let Err(later) = settle(server, &left.device, left.attachment, WillOutcome::Publish).await {
                 waiting.push(PendingWill { due_at: now + later, ..left });
             }
         }
@@ -132,15 +132,15 @@ fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<Pen
 /// Publishes or discards a will, if it is still stored. After a temporary refusal, the error is the pause before the
 /// retry.
 async fn settle<B: SessionBackend>(
-    door: &MqttServerState<B>,
+    server: &MqttServerState<B>,
     device: &TwinId,
     attachment: AttachmentNo,
     outcome: WillOutcome,
 ) -> Result<(), Duration> {
-    let kept = door.options.nodes.will(device).filter(|will| will.attachment == attachment);
+    let kept = server.options.nodes.will(device).filter(|will| will.attachment == attachment);
     let Some(Will { topic, payload, .. }) = kept else { return Ok(()) };
     let message = (outcome == WillOutcome::Publish)
-        .then(|| last_message(&topic, payload.as_bytes(), device, door.options.clock.wall()))
+        .then(|| will_message(&topic, payload.as_bytes(), device, server.options.clock.wall()))
         .transpose()
         .inspect_err(
             |refusal| tracing::info!(%device, %refusal, "cannot publish the stored will message of an MQTT device"),
@@ -150,7 +150,7 @@ async fn settle<B: SessionBackend>(
     let change = message.map_or(WillChange::Forget(attachment), |message| WillChange::Publish(attachment, message));
     let (reply, answered) = oneshot::channel();
     let reply = ReplyHandle::once(move |answer| drop(reply.send(answer)));
-    door.backend.submit(device, TwinCommand::Will(Box::new(change)), payload.len(), reply);
+    server.backend.submit(device, TwinCommand::Will(Box::new(change)), payload.len(), reply);
     match answered.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
         Ok(_) if publishes => {
             tracing::info!(%device, topic, "published the will message of an MQTT device that did not reconnect");
@@ -171,7 +171,7 @@ async fn settle<B: SessionBackend>(
 ///
 /// An unknown outcome is safe to retry: publishing a will also deletes it, which the retry sees.
 pub(crate) fn retry_after(refusal: &Refusal) -> Option<Duration> {
-    refusal.retry_after().or((*refusal == Refusal::OutcomeUnknown).then_some(WILLS_LOOK_INTERVAL))
+    refusal.retry_after().or((*refusal == Refusal::OutcomeUnknown).then_some(WILLS_CHECK_INTERVAL))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl MasterKey {
     }
 
     /// Adds the previous master key, so that the device keys derived from it are still accepted.
-    pub fn beside(self, former: Option<&[u8; 32]>) -> Self {
+    pub fn with_previous(self, former: Option<&[u8; 32]>) -> Self {
         Self { former: former.map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, bytes)), ..self }
     }
 
@@ -115,7 +115,7 @@ impl DeviceKey {
     }
 
     /// Whether the password is this key in base64. Compares in constant time.
-    pub(crate) fn is(&self, password: &[u8]) -> bool {
+    pub(crate) fn matches_password(&self, password: &[u8]) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         hmac::verify(&key, password, hmac::sign(&key, self.to_base64().as_bytes()).as_ref()).is_ok()
     }
@@ -187,7 +187,11 @@ mod tests {
         for form in ["", "x", "SharedAccessSignature sr=a&se=1", "SharedAccessSignature sr=a&se=1&sig=%"] {
             assert_eq!(key.check_token(form, &lamp, at(1)), Err(TokenError::Form), "{form}");
         }
-        assert!(key.is(key.to_base64().as_bytes()) && !key.is(b"") && !key.is(device("x").1.to_base64().as_bytes()));
+        assert!(
+            key.matches_password(key.to_base64().as_bytes())
+                && !key.matches_password(b"")
+                && !key.matches_password(device("x").1.to_base64().as_bytes())
+        );
     }
 
     #[test]

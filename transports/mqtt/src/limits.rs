@@ -47,7 +47,7 @@ pub const SIGN_IN_MIN: Duration = Duration::from_millis(250);
 /// Timeout for the TLS handshake and authentication together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks for stored wills that are due.
-pub const WILLS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const WILLS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that devices have to reconnect to a new leader before their wills are published. After a power cut, a store's
 /// network recovers later than the node.
 pub const WILLS_AFTER: Duration = Duration::from_secs(300);
@@ -67,7 +67,7 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const UNCONFIRMED_MAX: u16 = 100;
 /// Delay after a QoS 0 message from which any packet of the device counts as its confirmation. No packet is in flight
 /// this long, so the connection was still alive when the message was sent.
-pub const HEARD_AFTER: Duration = Duration::from_secs(1);
+pub const QOS0_CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for connections to close, when the node stops or a QUIC session has ended.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a device's connection is replaced twice within this time, the audit log records a conflict. A device that merely
@@ -89,9 +89,9 @@ pub const CLIENT_SESSION_LIFE: Duration = Duration::from_secs(3600);
 pub const CLIENT_SESSION_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Interval at which a connected AWS client's session is renewed. Each renewal adds this much to the expiry time, so
 /// nothing needs to be written when the connection breaks.
-pub const CLIENT_SESSION_PUT_OFF: Duration = Duration::from_secs(15 * 60);
+pub const CLIENT_SESSION_RENEW_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Interval at which expired sessions of AWS clients are deleted.
-pub const CLIENT_SESSIONS_SWEPT: Duration = Duration::from_secs(60);
+pub const CLIENT_SESSION_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Longest client id that can have a persistent session. AWS's limit for all client ids.
 pub const CLIENT_ID_BYTES_MAX: usize = 128;
 /// Most connections with one AWS certificate. A whole fleet may share a certificate, but must leave slots for other
@@ -114,7 +114,7 @@ pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;
 pub const BACKLOG: u32 = 4096;
 /// Memory budget for the state that each AWS client was last sent of each subscribed thing. It fits a thousand of the
 /// largest twins, or typical twins for all allowed clients. Beyond it, subscriptions to further things are refused.
-pub const HEARD_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const LAST_SENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most updates of `desired` that are queued individually for a connected device. Beyond this, the device gets one
 /// combined update.
 pub const UPDATES_MAX: usize = 16;
@@ -123,11 +123,11 @@ pub const UPDATES_MAX: usize = 16;
 pub const UPDATES_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Interval at which the logins of connected devices are checked again. A device stays connected at most this long
 /// after its token expires or it is disabled.
-pub const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
+pub const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of logins that are checked before the task yields: a few hundred microseconds of work.
-pub const ADMISSIONS_AT_ONCE: usize = 100;
+pub const LOGIN_CHECK_BATCH: usize = 100;
 /// Interval at which the count of refused clients is logged.
-pub const TOLD_EVERY: Duration = Duration::from_secs(60);
+pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Pause before retrying to attach a thing for an AWS client that is not the device of any. Its certificate's
 /// registration may have changed.

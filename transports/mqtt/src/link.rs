@@ -95,10 +95,10 @@ impl DeviceMailbox {
     }
 
     /// Notes a change like [`Self::desired_changed`], with the operations that led to this version.
-    pub(crate) fn desired_became(&self, version: Version, ops: &[Op], room: &Arc<Semaphore>) {
+    pub(crate) fn desired_became(&self, version: Version, ops: &[Op], budget: &Arc<Semaphore>) {
         let mut waiting = self.waiting.lock();
         if waiting.takes_updates {
-            waiting.updates.add(version, ops, room);
+            waiting.updates.add(version, ops, budget);
         }
         waiting.desired = true;
         self.wake.notify_one();

@@ -82,7 +82,7 @@ impl StoredSubscriptions {
         (self.0 & own != 0).then(|| Subscriptions::of_bits(self.0, dialect))
     }
 
-    fn hears_desired(self, dialect: TopicDialect) -> bool {
+    fn subscribes_to_desired(self, dialect: TopicDialect) -> bool {
         Subscriptions::of_bits(self.0, dialect).desired.is_some()
     }
 
@@ -92,16 +92,16 @@ impl StoredSubscriptions {
             TopicDialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
             TopicDialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
             // A plain client always gets the whole section, so resending it is harmless.
-            TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => Version::default(),
+            TopicDialect::Plain if self.subscribes_to_desired(TopicDialect::Azure) => Version::default(),
             TopicDialect::Plain => delivered,
         }
     }
 
     /// Updates the count of versions behind after `version` was delivered in this dialect. `delivered` is the twin's
     /// delivered version before that.
-    pub(crate) fn heard(self, dialect: TopicDialect, delivered: Version, version: Version) -> Self {
+    pub(crate) fn after_delivery(self, dialect: TopicDialect, delivered: Version, version: Version) -> Self {
         let behind = match dialect {
-            TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => {
+            TopicDialect::Plain if self.subscribes_to_desired(TopicDialect::Azure) => {
                 u64::from(self.0 >> BEHIND) + version.get().saturating_sub(delivered.get())
             }
             TopicDialect::Azure | TopicDialect::Plain => 0,
@@ -141,12 +141,12 @@ mod tests {
     #[test]
     fn empty_session_differs_from_no_session() {
         let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
-        let kept = StoredSubscriptions::default().with(Some(Subscriptions::default()), plain);
-        assert_eq!((kept.session(plain), kept.session(azure)), (Some(Subscriptions::default()), None));
-        assert_eq!(kept.with(None, plain), StoredSubscriptions::default());
+        let stored = StoredSubscriptions::default().with(Some(Subscriptions::default()), plain);
+        assert_eq!((stored.session(plain), stored.session(azure)), (Some(Subscriptions::default()), None));
+        assert_eq!(stored.with(None, plain), StoredSubscriptions::default());
         let calls = Subscriptions { calls: true, ..Subscriptions::default() };
         assert_eq!(
-            kept.with(Some(calls), plain),
+            stored.with(Some(calls), plain),
             StoredSubscriptions(calls.to_bits(plain)),
             "as earlier releases keep it"
         );
@@ -157,18 +157,18 @@ mod tests {
         let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
         let all = Subscriptions { desired: Some(QoS::Level0), calls: true, refusals: false };
         let [four, seven, nine] = [4, 7, 9].map(Version::new);
-        let kept = StoredSubscriptions::default().with(Some(all), azure);
-        let both = kept.with(Some(Subscriptions { calls: false, ..all }), plain);
-        assert_eq!((both.session(azure), both.with(None, plain)), (Some(all), kept));
+        let stored = StoredSubscriptions::default().with(Some(all), azure);
+        let both = stored.with(Some(Subscriptions { calls: false, ..all }), plain);
+        assert_eq!((both.session(azure), both.with(None, plain)), (Some(all), stored));
         // A plain client receives versions 5 to 7, and then 8 and 9.
-        let visited = both.heard(plain, four, seven).heard(plain, seven, nine);
+        let visited = both.after_delivery(plain, four, seven).after_delivery(plain, seven, nine);
         assert_eq!((visited.known(azure, nine), visited.session(azure)), (four, Some(all)));
-        assert_eq!(visited.heard(azure, nine, nine).known(azure, nine), nine);
-        let long = both.heard(plain, four, Version::new(1 << 40));
+        assert_eq!(visited.after_delivery(azure, nine, nine).known(azure, nine), nine);
+        let long = both.after_delivery(plain, four, Version::new(1 << 40));
         assert_eq!(long.known(azure, Version::new(1 << 40)), Version::default(), "all of it is sent");
         // Without an Azure subscription, no count of versions behind is kept.
         let only = StoredSubscriptions::default().with(Some(all), plain);
-        assert_eq!((only.heard(plain, four, seven), only.known(plain, seven)), (only, seven));
+        assert_eq!((only.after_delivery(plain, four, seven), only.known(plain, seven)), (only, seven));
         assert_eq!(both.known(plain, seven), Version::default());
     }
 }

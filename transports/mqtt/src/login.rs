@@ -19,7 +19,7 @@ use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
 use crate::provisioning::registration_id;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
-use crate::will::last_message;
+use crate::will::will_message;
 use crate::{azure, plain};
 
 /// The topic scheme that a device uses.
@@ -140,14 +140,14 @@ pub(crate) fn login(
         TopicDialect::Plain => connect.will.clone(),
     };
     if let Some(MqttWill { qos, topic, payload }) = &will {
-        if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
+        if !plain::parse_topic(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;
             return Err(unauthorized(format!("the device may not publish to its will topic {topic:?}")));
         }
         if *qos == QoS::Level2 {
             return Err(unauthorized("a will with QoS 2 is not supported: use QoS 1".to_owned()));
         }
-        last_message(topic, payload, &device, known.now).map_err(|refusal| {
+        will_message(topic, payload, &device, known.now).map_err(|refusal| {
             unauthorized(format!("the will message is invalid, and could never be published: {refusal}"))
         })?;
     }
@@ -162,7 +162,7 @@ pub(crate) fn login(
             key.check_registration_token(token, &device, known.now)
         } else if dialect == TopicDialect::Azure || token.starts_with(crate::sas::SCHEME) {
             key.check_token(token, &device, known.now)
-        } else if key.is(password) {
+        } else if key.matches_password(password) {
             Ok(())
         } else {
             Err(TokenError::Password)

@@ -50,7 +50,7 @@ pub enum MqttIncident {
         /// The address of the newer connection.
         peer: SocketAddr,
         /// The address of the older connection.
-        standing: SocketAddr,
+        previous_peer: SocketAddr,
     },
 }
 
@@ -164,8 +164,11 @@ pub type DeviceWills = Vec<(TwinId, Will, OwnerClock)>;
 /// The server's view of the cluster: which node serves devices, how to forward connections to it, and the stored wills.
 pub trait DeviceRouting: Send + Sync {
     /// The routing for one client, if it depends on who the client is; `None` if one node serves all.
-    fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
-        let _ = whose;
+    fn of_client(
+        &self,
+        claimed_identity: &mut dyn FnMut() -> Option<ClaimedIdentity>,
+    ) -> Option<Arc<dyn DeviceRouting>> {
+        let _ = claimed_identity;
         None
     }
 
@@ -235,7 +238,7 @@ pub struct MqttOptions {
     /// The routing to the node that serves a client.
     pub nodes: Arc<dyn DeviceRouting>,
     /// Called for each security event.
-    pub on_happened: Arc<dyn Fn(MqttIncident) + Send + Sync>,
+    pub on_incident: Arc<dyn Fn(MqttIncident) + Send + Sync>,
     /// The clock against which tokens and certificates expire.
     pub clock: Arc<dyn Clock>,
     /// The counters that the server updates.

@@ -90,7 +90,7 @@ pub(crate) struct ConnectionParameters {
     /// Whether the client accepts reason strings in a PUBACK (Request Problem Information).
     pub(crate) wants_reasons: bool,
     /// Whether the client requests MQTT 5's enhanced authentication.
-    pub(crate) wants_exchange: bool,
+    pub(crate) wants_enhanced_auth: bool,
     /// The client sent no client id.
     pub(crate) wants_id: bool,
 }
@@ -105,7 +105,7 @@ impl ConnectionParameters {
             receive_max: u16::MAX,
             keep_alive_seconds: 0,
             wants_reasons: false,
-            wants_exchange: false,
+            wants_enhanced_auth: false,
             wants_id: false,
         }
     }
@@ -127,6 +127,6 @@ pub(crate) enum ConnackFailure {
     Identifier,
     Unauthorized,
     /// The client requests MQTT 5's enhanced authentication, which is not supported.
-    Exchange,
+    EnhancedAuth,
     Unavailable,
 }

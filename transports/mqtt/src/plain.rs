@@ -66,7 +66,7 @@ pub(crate) fn own<'a>(topic: &'a str, device: &TwinId) -> Option<&'a str> {
 }
 
 /// Parses a topic; `None` if this device may not publish to it.
-pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKind<'a>> {
+pub(crate) fn parse_topic<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKind<'a>> {
     let (what, name) = match own(topic, device)? {
         "reported" => return Some(PlainMessageKind::Report),
         "rejected" => return Some(PlainMessageKind::Rejection),
@@ -126,13 +126,13 @@ mod tests {
     #[test]
     fn a_device_publishes_to_its_own_topics_only() {
         let lamp = TwinId::new("lamp-7").unwrap();
-        assert_eq!(said("twins/lamp-7/reported", &lamp), Some(PlainMessageKind::Report));
-        assert_eq!(said("twins/lamp-7/events/a/b", &lamp), Some(PlainMessageKind::Event("a/b")));
-        assert_eq!(said("twins/lamp-7/alarms/door", &lamp), Some(PlainMessageKind::Alarm("door")));
+        assert_eq!(parse_topic("twins/lamp-7/reported", &lamp), Some(PlainMessageKind::Report));
+        assert_eq!(parse_topic("twins/lamp-7/events/a/b", &lamp), Some(PlainMessageKind::Event("a/b")));
+        assert_eq!(parse_topic("twins/lamp-7/alarms/door", &lamp), Some(PlainMessageKind::Alarm("door")));
         for foreign in
             ["twins/lamp-70/reported", "twins/lamp-7/events/", "twins/lamp-7/desired", "twins/lamp-7/x/y", "reported"]
         {
-            assert_eq!(said(foreign, &lamp), None, "{foreign}");
+            assert_eq!(parse_topic(foreign, &lamp), None, "{foreign}");
         }
     }
 

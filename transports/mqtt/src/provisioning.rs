@@ -55,7 +55,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     hub: &str,
     audit: &impl Fn(&str),
 ) -> Result<Infallible, DisconnectReason> {
-    wire.let_in(SessionState { is_resumed: false, kept_seconds: 0 }, device.as_str()).await?;
+    wire.accept_connect(SessionState { is_resumed: false, kept_seconds: 0 }, device.as_str()).await?;
     loop {
         match wire.take()? {
             Some(packet) => handle(wire, packet, device, hub, audit).await?,

@@ -35,21 +35,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let device = self.login.device.clone();
         let packet = qos_pid.pid();
         match self.login.dialect {
-            TopicDialect::Azure => match azure::said(&topic, &device) {
+            TopicDialect::Azure => match azure::parse_topic(&topic, &device) {
                 Some(azure::AzureMessageKind::GetTwin { request }) => {
                     self.acknowledge(packet, None).await?;
-                    let twin = azure::twin(&self.asking.view().await?).map_err(unreadable)?;
+                    let twin = azure::twin(&self.commands.view().await?).map_err(unreadable)?;
                     self.send_publish(&azure::answer_topic(200, request), twin).await
                 }
                 Some(azure::AzureMessageKind::Report { request }) => {
                     let reported = self.report(payload).await?;
                     if let Err(refusal) = &reported {
-                        self.tell_refused(&topic, refusal);
+                        self.audit_refusal(&topic, refusal);
                     }
                     self.acknowledge(packet, reported.as_ref().err()).await?;
                     match reported {
                         Ok(()) => {
-                            let version = self.asking.view().await?.reported_version().map_err(unreadable)?;
+                            let version = self.commands.view().await?.reported_version().map_err(unreadable)?;
                             let version = short_version(version.get());
                             let topic = format!("{}&$version={version}", azure::answer_topic(204, request));
                             self.send_publish(&topic, Vec::new()).await
@@ -74,7 +74,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 None => Err(foreign(&topic)),
             },
             TopicDialect::Plain => {
-                let taken = match plain::said(&topic, &device) {
+                let taken = match plain::parse_topic(&topic, &device) {
                     Some(plain::PlainMessageKind::Report) => self.report(payload).await?,
                     Some(plain::PlainMessageKind::Event(name)) => match payload.and_then(|payload| json(&payload)) {
                         Ok(payload) => self.event(name, payload.into()).await?,
@@ -113,18 +113,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         taken: Result<(), Refusal>,
     ) -> Result<(), DisconnectReason> {
         if let Err(refusal) = &taken {
-            self.tell_refused(topic, refusal);
+            self.audit_refusal(topic, refusal);
             if self.listening.refusals {
-                let said = plain::refused(refusal, topic);
-                self.send_publish(&plain::topic(&self.login.device, "refused"), said).await?;
+                let payload = plain::refused(refusal, topic);
+                self.send_publish(&plain::topic(&self.login.device, "refused"), payload).await?;
             }
         }
         self.acknowledge(packet, taken.err().as_ref()).await
     }
 
     /// Reports a refused publish to the audit log.
-    fn tell_refused(&self, topic: &str, refusal: &Refusal) {
-        self.asking.tell_refused(&format!("publish to {topic:?} refused: {refusal}"));
+    fn audit_refusal(&self, topic: &str, refusal: &Refusal) {
+        self.commands.audit_refusal(&format!("publish to {topic:?} refused: {refusal}"));
     }
 
     /// Merges a patch into `reported`, and waits for the commit.
@@ -145,7 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         &mut self,
         plain::Rejection { path, value, reason }: plain::Rejection,
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let view = self.asking.view().await?;
+        let view = self.commands.view().await?;
         let current = view.desired_version().map_err(unreadable)?;
         let Some(desired) = view.desired_value(&path).map_err(unreadable)? else {
             return Ok(Err(Refusal::PathNotFound { pointer: format!("/desired{path}") }));
@@ -164,9 +164,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         body: StateBody,
         bytes: usize,
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let sender = self.asking.sender.clone();
+        let sender = self.commands.sender.clone();
         let number = self.reports.next();
-        let taken = self.number(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
+        let taken =
+            self.submit_numbered(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
         if taken.is_ok() {
             self.reports = number;
         }
@@ -182,7 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             }
         };
         let result = CallResult { twin: self.login.device.clone(), call, outcome };
-        self.asking.backend.call_answered(&self.asking.sender.gateway, result);
+        self.commands.backend.call_answered(&self.commands.sender.gateway, result);
     }
 
     /// Commits an event.
@@ -191,12 +192,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         name: &str,
         payload: Payload,
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let sender = self.asking.sender.clone();
+        let sender = self.commands.sender.clone();
         let seq = self.events.next();
         let boot = sender.stay.boot;
         let bytes = payload.len();
         let taken = self
-            .number(
+            .submit_numbered(
                 TwinCommand::Event { sender, boot, seq, name: name.to_owned(), payload, provenance: <_>::default() },
                 bytes,
             )
@@ -209,12 +210,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Commits an alarm.
     pub(crate) async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let sender = self.asking.sender.clone();
+        let sender = self.commands.sender.clone();
         let number = self.alarms.next();
         let bytes = compact_len(&alarm.payload);
         let alarm = Some(Box::new(alarm));
         let taken = self
-            .number(
+            .submit_numbered(
                 TwinCommand::Alarm { sender, first: number, last: number, alarm, provenance: <_>::default() },
                 bytes,
             )
@@ -227,8 +228,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Submits a command with a sequence number. The inner error refuses only the message, whose number the next
     /// message reuses.
-    async fn number(&mut self, command: TwinCommand, bytes: usize) -> Result<Result<(), Refusal>, DisconnectReason> {
-        match self.asking.ask(command, bytes).await? {
+    async fn submit_numbered(
+        &mut self,
+        command: TwinCommand,
+        bytes: usize,
+    ) -> Result<Result<(), Refusal>, DisconnectReason> {
+        match self.commands.ask(command, bytes).await? {
             Ok(_) => Ok(Ok(())),
             // These refusals concern the connection, not the message, so close it without a PUBACK: the next connection
             // may deliver the message. A deleted twin's device cannot reconnect unless the twin is recreated, possibly

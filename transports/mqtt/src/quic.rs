@@ -21,7 +21,7 @@ use crate::unauthenticated::{PreLoginLimiter, PreLoginSlot};
 /// Accepts QUIC connections until the server stops.
 pub(crate) async fn run<B: SessionBackend>(
     endpoint: Endpoint,
-    door: Arc<MqttServerState<B>>,
+    server: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -38,21 +38,21 @@ pub(crate) async fn run<B: SessionBackend>(
             let _retried = incoming.retry();
             continue;
         }
-        let coming = tokio::select! {
+        let admitted = tokio::select! {
             () = stop.cancelled() => break,
-            coming = unauthenticated.come(incoming.remote_address().ip()) => coming,
+            admitted = unauthenticated.admit(incoming.remote_address().ip()) => admitted,
         };
-        let Some(coming) = coming else {
-            door.made_room(incoming.remote_address());
+        let Some(admitted) = admitted else {
+            server.record_eviction(incoming.remote_address());
             incoming.refuse();
             continue;
         };
-        let door = door.clone();
+        let server = server.clone();
         let stop = stop.clone();
         tasks.spawn(async move {
             let serve = async {
-                let place = coming.place().await;
-                Box::pin(door.serve_quic(incoming, place)).await;
+                let slot = admitted.slot().await;
+                Box::pin(server.serve_quic(incoming, slot)).await;
             };
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -66,7 +66,7 @@ pub(crate) async fn run<B: SessionBackend>(
 
 impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a connection until it ends.
-    async fn serve_quic(&self, incoming: Incoming, place: PreLoginSlot) {
+    async fn serve_quic(&self, incoming: Incoming, slot: PreLoginSlot) {
         let peer = incoming.remote_address();
         let until = Instant::now() + CONNECT_TIMEOUT;
         let opened = async {
@@ -75,7 +75,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             Ok::<_, quinn::ConnectionError>((connection, stream))
         };
         let opened = tokio::select! {
-            () = place.evicted() => return self.made_room(peer),
+            () = slot.evicted() => return self.record_eviction(peer),
             opened = timeout_at(until, opened) => opened,
         };
         let (connection, (send, recv)) = match opened {
@@ -89,7 +89,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         };
         let stream = Box::new(tokio::io::join(recv, send));
         let client = self.quic_client(&connection, peer);
-        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
+        self.serve(PreLoginConnection { stream, client, is_forwarded: false, slot, until }).await;
         // Closing the connection with the stream would lose the last packets. Wait for the client to read them and
         // close it.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;

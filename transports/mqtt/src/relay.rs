@@ -22,23 +22,23 @@ use crate::wire::PacketStream;
 
 impl<B: SessionBackend> MqttServerState<B> {
     /// Forwards a client whose first packet has arrived.
-    pub(crate) async fn send_on<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(crate) async fn forward<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        stranger: PreLoginConnection<PacketStream<S>>,
+        connection: PreLoginConnection<PacketStream<S>>,
         nodes: &dyn DeviceRouting,
     ) {
-        let PreLoginConnection { stream: mut wire, client, place, until, .. } = stranger;
+        let PreLoginConnection { stream: mut wire, client, slot, until, .. } = connection;
         let peer = client.addr;
-        let said = wire.untaken().to_vec();
+        let buffered = wire.unconsumed().to_vec();
         let Ok(Some(ClientPacket::Connect(_))) = wire.take() else {
             return tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
         };
-        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
+        let Some(_slot) = self.slots.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let reached = tokio::select! {
-            () = place.evicted() => return self.made_room(peer),
-            reached = timeout_at(until, reach(nodes, client, &said)) => reached,
+            () = slot.evicted() => return self.record_eviction(peer),
+            reached = timeout_at(until, open_upstream(nodes, client, &buffered)) => reached,
         };
-        let (sent_on, answer) = match reached.map_err(io::Error::from).flatten() {
+        let (upstream, answer) = match reached.map_err(io::Error::from).flatten() {
             Ok(reached) => reached,
             Err(error) => {
                 tracing::debug!(%peer, %error, "failed to forward MQTT connection to the active node");
@@ -46,11 +46,11 @@ impl<B: SessionBackend> MqttServerState<B> {
                 return wire.deny(ConnackFailure::Unavailable).await;
             }
         };
-        drop(place);
+        drop(slot);
         tracing::debug!(%peer, "forwarding MQTT connection to the active node");
         let client = wire.stream();
         if client.write_all(&answer).await.is_ok() {
-            carry(client, sent_on).await;
+            relay_bytes(client, upstream).await;
         }
         wire.close().await;
     }
@@ -58,25 +58,25 @@ impl<B: SessionBackend> MqttServerState<B> {
 
 /// Opens a stream to the serving node and sends it the client's first bytes. Returns the stream and the start of the
 /// response.
-async fn reach(
+async fn open_upstream(
     nodes: &dyn DeviceRouting,
     client: TlsClient,
-    said: &[u8],
+    buffered: &[u8],
 ) -> io::Result<(ForwardingConnection, Vec<u8>)> {
-    let mut sent_on = nodes.open(client).await?;
-    sent_on.stream.write_all(said).await?;
+    let mut upstream = nodes.open(client).await?;
+    upstream.stream.write_all(buffered).await?;
     let mut answer = Vec::with_capacity(READ_BYTES);
-    match sent_on.stream.read_buf(&mut answer).await? {
+    match upstream.stream.read_buf(&mut answer).await? {
         0 => Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
             "the active node closed the forwarding stream; its release may not support forwarded MQTT connections",
         )),
-        _ => Ok((sent_on, answer)),
+        _ => Ok((upstream, answer)),
     }
 }
 
 /// Relays bytes both ways until either side ends, or the other node no longer serves devices.
-async fn carry(
+async fn relay_bytes(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ForwardingConnection { stream, over }: ForwardingConnection,
 ) {
@@ -90,14 +90,14 @@ async fn carry(
         sleep_until(Instant::now() + ANSWER_TIMEOUT).await;
     };
     tokio::select! {
-        () = answer(&mut from_node, &mut to_client) => {}
+        () = copy_to_client(&mut from_node, &mut to_client) => {}
         () = up => {}
         () = over => {}
     }
 }
 
 /// Copies the node's bytes to the client until the node closes the stream, or a write to the client fails or times out.
-async fn answer(node: &mut (impl AsyncRead + Unpin), client: &mut (impl AsyncWrite + Unpin)) {
+async fn copy_to_client(node: &mut (impl AsyncRead + Unpin), client: &mut (impl AsyncWrite + Unpin)) {
     let mut piece = vec![0; READ_BYTES];
     while let Ok(length @ 1..) = node.read(&mut piece).await {
         let write = async {
@@ -123,13 +123,13 @@ mod tests {
     async fn relay_closes_both_sides_when_the_device_stops_reading() {
         let (mut client, _silent_device) = duplex(4 * READ_BYTES);
         let (stream, mut node) = duplex(READ_BYTES);
-        let sent_on = ForwardingConnection { stream: Box::new(stream), over: Box::pin(pending()) };
+        let upstream = ForwardingConnection { stream: Box::new(stream), over: Box::pin(pending()) };
         let begun = Instant::now();
         let node_writes = async {
             while node.write_all(&[0; READ_BYTES]).await.is_ok() {}
             begun.elapsed()
         };
-        let ((), node_heard) = tokio::join!(carry(&mut client, sent_on), node_writes);
+        let ((), node_heard) = tokio::join!(relay_bytes(&mut client, upstream), node_writes);
         assert_eq!(node_heard, ANSWER_TIMEOUT);
     }
 }

@@ -15,7 +15,7 @@ use crate::serve::MqttServerState;
 use crate::wire::PacketStream;
 
 /// The identity that the client claims; `None` if the CONNECT has no valid one.
-fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
+fn claimed_identity(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
     if aws::is_client(connect, certificate) {
         return certificate.map(|key| ClaimedIdentity::Client(key.sha256));
     }
@@ -30,11 +30,11 @@ impl<B: SessionBackend> MqttServerState<B> {
         wire: &PacketStream<S>,
         certificate: Option<CertificateKey>,
     ) -> Arc<dyn DeviceRouting> {
-        let mut whose = || match wire.peek()? {
-            ClientPacket::Connect(connect) => whose(&connect, certificate),
+        let mut claimed_identity = || match wire.peek()? {
+            ClientPacket::Connect(connect) => claimed_identity(&connect, certificate),
             _ => None,
         };
-        self.options.nodes.of_client(&mut whose).unwrap_or_else(|| self.options.nodes.clone())
+        self.options.nodes.of_client(&mut claimed_identity).unwrap_or_else(|| self.options.nodes.clone())
     }
 }
 
@@ -59,12 +59,18 @@ mod tests {
             will: None,
         };
         let lamp = || Some(ClaimedIdentity::Device(TwinId::new("lamp").unwrap()));
-        assert_eq!(whose(&connect(Some("lamp")), None), lamp());
-        assert_eq!(whose(&connect(Some("lamp")), certificate), lamp());
-        assert_eq!(whose(&connect(Some("hub.example/lamp/?api-version=2021-04-12")), None), lamp());
-        assert_eq!(whose(&connect(Some("0ne0/registrations/lamp/api-version=2019-03-31")), None), lamp());
-        assert_eq!(whose(&connect(Some("?SDK=Python")), certificate), Some(ClaimedIdentity::Client([7; 32])));
-        assert_eq!(whose(&connect(None), certificate), Some(ClaimedIdentity::Client([7; 32])));
-        assert_eq!((whose(&connect(None), None), whose(&connect(Some("a b")), None)), (None, None));
+        assert_eq!(claimed_identity(&connect(Some("lamp")), None), lamp());
+        assert_eq!(claimed_identity(&connect(Some("lamp")), certificate), lamp());
+        assert_eq!(claimed_identity(&connect(Some("hub.example/lamp/?api-version=2021-04-12")), None), lamp());
+        assert_eq!(claimed_identity(&connect(Some("0ne0/registrations/lamp/api-version=2019-03-31")), None), lamp());
+        assert_eq!(
+            claimed_identity(&connect(Some("?SDK=Python")), certificate),
+            Some(ClaimedIdentity::Client([7; 32]))
+        );
+        assert_eq!(claimed_identity(&connect(None), certificate), Some(ClaimedIdentity::Client([7; 32])));
+        assert_eq!(
+            (claimed_identity(&connect(None), None), claimed_identity(&connect(Some("a b")), None)),
+            (None, None)
+        );
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Sen
     let (link, _) = site.enter(&lamp, ([10, 0, 0, 1], 1).into()).unwrap();
     let backend = Arc::new(ScriptedBackend(answer));
     let sender = site.sender(&link);
-    let asking = TwinCommandSender { backend, device: lamp.clone(), link, sender };
+    let commands = TwinCommandSender { backend, device: lamp.clone(), link, sender };
     let silence_max = Duration::from_secs(60);
     let admission =
         LoginEvidence { key: None, credentials: DeviceCredentials::default(), token_ends_at: None, group: None };
@@ -87,5 +87,5 @@ pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Sen
         model_id: String::new(),
     };
     let clock = Arc::new(ManualClock::new(WallTime::new(0)));
-    (DeviceSession::new(wire, asking, login, clock, Version::default(), StoredSubscriptions::default()), device)
+    (DeviceSession::new(wire, commands, login, clock, Version::default(), StoredSubscriptions::default()), device)
 }

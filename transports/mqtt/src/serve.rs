@@ -46,11 +46,11 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
     pub(crate) addr: SocketAddr,
     pub(crate) backend: Arc<B>,
     pub(crate) sites: SiteGateways<B>,
-    pub(crate) places: ClientSlots,
+    pub(crate) slots: ClientSlots,
     /// Memory budget for large messages of devices, in bytes.
     pub(crate) messages: Arc<Semaphore>,
     /// Memory budget for the state that AWS clients were last sent of their things, in bytes.
-    pub(crate) heard: Arc<Semaphore>,
+    pub(crate) last_sent_budget: Arc<Semaphore>,
     pub(crate) refused_wills: Arc<RefusedWills>,
 }
 
@@ -67,8 +67,8 @@ pub(crate) struct PreLoginConnection<S> {
     pub(crate) stream: S,
     pub(crate) client: TlsClient,
     /// Whether another node has forwarded the connection. It is never forwarded a second time.
-    pub(crate) is_sent_on: bool,
-    pub(crate) place: PreLoginSlot,
+    pub(crate) is_forwarded: bool,
+    pub(crate) slot: PreLoginSlot,
     /// The deadline for authentication.
     pub(crate) until: Instant,
 }
@@ -87,12 +87,12 @@ impl<B: SessionBackend> MqttServerState<B> {
         port: &PortProtocols,
         stream: TcpStream,
         peer: SocketAddr,
-        place: PreLoginSlot,
+        slot: PreLoginSlot,
     ) {
         let until = Instant::now() + CONNECT_TIMEOUT;
         let agreed = tokio::select! {
-            () = place.evicted() => return self.made_room(peer),
-            agreed = timeout_at(until, agree(&port.tls, stream)) => agreed,
+            () = slot.evicted() => return self.record_eviction(peer),
+            agreed = timeout_at(until, tls_handshake(&port.tls, stream)) => agreed,
         };
         let stream = match agreed {
             Ok(Ok(stream)) => stream,
@@ -109,7 +109,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let stream: Box<dyn ByteStream> = match &port.http {
             Some(serve) if matches!(client.alpn.as_deref(), None | Some(b"http/1.1")) => {
                 let opened = tokio::select! {
-                    () = place.evicted() => return self.made_room(peer),
+                    () = slot.evicted() => return self.record_eviction(peer),
                     opened = timeout_at(until, websocket::open(stream)) => opened,
                 };
                 match opened {
@@ -124,7 +124,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             }
             _ => Box::new(stream),
         };
-        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
+        self.serve(PreLoginConnection { stream, client, is_forwarded: false, slot, until }).await;
     }
 
     /// Describes a client after its handshake. The first certificate of `chain` is the client's own.
@@ -144,33 +144,33 @@ impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a client, from its CONNECT on, until its connection ends.
     ///
     /// The stream is boxed so that sessions are compiled once, not once each for TLS, WebSocket, QUIC and forwarded streams.
-    pub(crate) async fn serve(&self, stranger: PreLoginConnection<Box<dyn ByteStream>>) {
-        let PreLoginConnection { stream, client, is_sent_on, place, until } = stranger;
+    pub(crate) async fn serve(&self, connection: PreLoginConnection<Box<dyn ByteStream>>) {
+        let PreLoginConnection { stream, client, is_forwarded, slot, until } = connection;
         let mut wire = PacketStream::new(stream);
         let peer = client.addr;
         let begun = tokio::select! {
-            () = place.evicted() => return self.made_room(peer),
-            begun = timeout_at(until, wire.begun()) => begun,
+            () = slot.evicted() => return self.record_eviction(peer),
+            begun = timeout_at(until, wire.wait_for_first_packet()) => begun,
         };
         if !matches!(begun, Ok(Ok(()))) {
             return tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
         }
         let nodes = self.nodes_of(&wire, client.certificate);
-        if !is_sent_on && !nodes.serves() {
-            return self.send_on(PreLoginConnection { stream: wire, client, is_sent_on, place, until }, &*nodes).await;
+        if !is_forwarded && !nodes.serves() {
+            return self.forward(PreLoginConnection { stream: wire, client, is_forwarded, slot, until }, &*nodes).await;
         }
         let login = tokio::select! {
-            () = place.evicted() => return self.made_room(peer),
+            () = slot.evicted() => return self.record_eviction(peer),
             login = timeout_at(until, self.sign_in(&mut wire, &client, &*nodes)) => login,
         };
         let Ok(Some(signed_in)) = login else { return };
-        drop(place);
+        drop(slot);
         let login = match signed_in {
             AuthenticatedClient::Device(login) => login,
             AuthenticatedClient::Client(client) => return self.serve_client(wire, client, peer).await,
         };
         let device = login.device.clone();
-        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
+        let Some(_slot) = self.slots.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let entered = match self.admit(&login).await {
             Ok((site, _)) if login.is_provisioning => {
                 let hub = self.options.hub_name.as_deref().or(client.server_name.as_deref()).unwrap_or("localhost");
@@ -190,22 +190,22 @@ impl<B: SessionBackend> MqttServerState<B> {
                 tracing::info!(%device, %peer, refusal = %why, "MQTT device connection refused");
                 self.count(denial);
                 if denial == ConnackFailure::Unauthorized {
-                    (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
+                    (self.options.on_incident)(MqttIncident::Refused { device, peer, why });
                 }
                 return wire.deny(denial).await;
             }
         };
-        let TwinCommandSender { backend, device, link, sender } = &entered.asking;
-        let asking = TwinCommandSender {
+        let TwinCommandSender { backend, device, link, sender } = &entered.commands;
+        let commands = TwinCommandSender {
             backend: backend.clone(),
             device: device.clone(),
             link: link.clone(),
             sender: sender.clone(),
         };
         let delivered = view.delivered().unwrap_or_default();
-        let kept = StoredSubscriptions(view.office().ok().flatten().map_or(0, |office| office.listens));
+        let stored = StoredSubscriptions(view.office().ok().flatten().map_or(0, |office| office.listens));
         wire.takes_messages(self.messages.clone());
-        let mut session = DeviceSession::new(wire, asking, login, self.options.clock.clone(), delivered, kept);
+        let mut session = DeviceSession::new(wire, commands, login, self.options.clock.clone(), delivered, stored);
         session.refused_wills = Arc::clone(&self.refused_wills);
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {
@@ -247,8 +247,8 @@ impl<B: SessionBackend> MqttServerState<B> {
             wire.deny(ConnackFailure::Unavailable).await;
             return None;
         }
-        if wire.terms().wants_exchange {
-            wire.deny(ConnackFailure::Exchange).await;
+        if wire.parameters().wants_enhanced_auth {
+            wire.deny(ConnackFailure::EnhancedAuth).await;
             return None;
         }
         let mut signed_in = self.look_up(&connect, client);
@@ -267,7 +267,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                 Some(signed_in)
             }
             Err(ConnectRefusal { denial, device, why }) => {
-                (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
+                (self.options.on_incident)(MqttIncident::Refused { device, peer, why });
                 self.count(denial);
                 wire.deny(denial).await;
                 None
@@ -305,7 +305,7 @@ impl<B: SessionBackend> MqttServerState<B> {
     pub(crate) fn tls_failed(&self, peer: SocketAddr, failure: Option<TlsFailure>) {
         if let Some(TlsFailure { distrusts, why }) = failure {
             self.options.stats.count(RejectionReason::Tls);
-            (self.options.on_happened)(MqttIncident::TlsFailed { peer, distrusts, why });
+            (self.options.on_incident)(MqttIncident::TlsFailed { peer, distrusts, why });
         }
     }
 
@@ -313,10 +313,10 @@ impl<B: SessionBackend> MqttServerState<B> {
     fn websocket_refused(&self, peer: SocketAddr, why: String) {
         tracing::info!(%peer, %why, "WebSocket request refused");
         self.count(ConnackFailure::Unauthorized);
-        (self.options.on_happened)(MqttIncident::Refused { device: "WebSocket client".to_owned(), peer, why });
+        (self.options.on_incident)(MqttIncident::Refused { device: "WebSocket client".to_owned(), peer, why });
     }
 
-    pub(crate) fn made_room(&self, peer: SocketAddr) {
+    pub(crate) fn record_eviction(&self, peer: SocketAddr) {
         self.options.stats.count(RejectionReason::Crowded);
         tracing::debug!(%peer, "dropped an unauthenticated MQTT connection to make room for a new one");
     }
@@ -354,17 +354,17 @@ impl<B: SessionBackend> MqttServerState<B> {
         link.admit(login.admission.clone());
         let sender = site.sender(&link);
         let backend = self.backend.serving(&site.gateway().site).unwrap_or_else(|| self.backend.clone());
-        let asking = TwinCommandSender { backend, device: device.clone(), link, sender };
+        let commands = TwinCommandSender { backend, device: device.clone(), link, sender };
         // From here on, the guard unregisters the device on every path.
-        let entered = SiteDeviceGuard { site, asking };
+        let entered = SiteDeviceGuard { site, commands };
         if let Some(before) = before {
             before.end(REPLACED);
-            if entered.asking.link.take_over(&before) {
+            if entered.commands.link.take_over(&before) {
                 let device = device.to_string();
-                (self.options.on_happened)(MqttIncident::Replaced { device, peer, standing: before.peer });
+                (self.options.on_incident)(MqttIncident::Replaced { device, peer, previous_peer: before.peer });
             }
         }
-        entered.asking.attach().await.map_err(|ended| match ended {
+        entered.commands.attach().await.map_err(|ended| match ended {
             DisconnectReason::NotTaken(refusal) => refusal,
             other => Refusal::Unavailable { message: other.to_string(), retry_after_ms: 100 },
         })?;
@@ -392,7 +392,7 @@ fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
 }
 
 /// Runs the TLS handshake. No TLS state is allocated until the client has sent its first byte.
-async fn agree(tls: &TlsAcceptor, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+async fn tls_handshake(tls: &TlsAcceptor, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     if stream.peek(&mut [0]).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

@@ -22,7 +22,7 @@ use crate::aws;
 use crate::ended::STOPPING;
 use crate::kept_wills;
 use crate::limits::{
-    BACKLOG, CONNECT_TIMEOUT, DEVICES_MAX, HEARD_BYTES_MAX, LARGE_PACKETS_BYTES_MAX, LEAVE_TIMEOUT,
+    BACKLOG, CONNECT_TIMEOUT, DEVICES_MAX, LARGE_PACKETS_BYTES_MAX, LAST_SENT_BYTES_MAX, LEAVE_TIMEOUT,
     UNAUTHENTICATED_MAX, WAITING_MAX,
 };
 use crate::options::{BoxedFuture, MqttOptions, TlsClient};
@@ -58,8 +58,8 @@ pub struct MqttServer {
     https_addr: Option<SocketAddr>,
     stop: CancellationToken,
     tasks: TaskTracker,
-    sent_on: ForwardedDeviceHandler,
-    dismiss: DisconnectDevices,
+    forwarded_handler: ForwardedDeviceHandler,
+    disconnect_all: DisconnectDevices,
 }
 
 impl std::fmt::Debug for MqttServer {
@@ -88,13 +88,13 @@ impl MqttServer {
         let https_addr = listeners.get(1).map(bound).transpose()?;
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let door = Arc::new(MqttServerState {
+        let server = Arc::new(MqttServerState {
             addr,
             sites: SiteGateways::new(backend.clone()),
             backend,
-            places: ClientSlots::new(DEVICES_MAX, options.stats.clone()),
+            slots: ClientSlots::new(DEVICES_MAX, options.stats.clone()),
             messages: Arc::new(Semaphore::new(LARGE_PACKETS_BYTES_MAX)),
-            heard: Arc::new(Semaphore::new(HEARD_BYTES_MAX)),
+            last_sent_budget: Arc::new(Semaphore::new(LAST_SENT_BYTES_MAX)),
             refused_wills: Arc::default(),
             options,
         });
@@ -102,25 +102,25 @@ impl MqttServer {
         for (listener, port) in listeners {
             let accepting = AcceptLoop {
                 port,
-                door: door.clone(),
+                server: server.clone(),
                 unauthenticated: unauthenticated.clone(),
                 stop: stop.clone(),
                 tasks: tasks.clone(),
             };
             tasks.spawn(accepting.run(listener));
         }
-        tasks.spawn(quic::run(endpoint, door.clone(), unauthenticated.clone(), stop.clone(), tasks.clone()));
-        tasks.spawn(admission::run(door.clone(), stop.clone()));
-        tasks.spawn(aws::sweep(door.clone(), stop.clone()));
-        tasks.spawn(kept_wills::run(door.clone(), stop.clone()));
-        let sent_on = serve_sent_on(door.clone(), unauthenticated, stop.clone(), tasks.clone());
-        let dismiss = Box::new(move || dismiss(door.clone()));
-        Ok(Self { addr, https_addr, stop, tasks, sent_on, dismiss })
+        tasks.spawn(quic::run(endpoint, server.clone(), unauthenticated.clone(), stop.clone(), tasks.clone()));
+        tasks.spawn(admission::run(server.clone(), stop.clone()));
+        tasks.spawn(aws::sweep(server.clone(), stop.clone()));
+        tasks.spawn(kept_wills::run(server.clone(), stop.clone()));
+        let forwarded_handler = serve_forwarded(server.clone(), unauthenticated, stop.clone(), tasks.clone());
+        let disconnect_all = Box::new(move || disconnect_all(server.clone()));
+        Ok(Self { addr, https_addr, stop, tasks, forwarded_handler, disconnect_all })
     }
 
     /// The handle that serves devices forwarded by other nodes.
-    pub fn sent_on(&self) -> &ForwardedDeviceHandler {
-        &self.sent_on
+    pub fn forwarded_handler(&self) -> &ForwardedDeviceHandler {
+        &self.forwarded_handler
     }
 
     /// The address that the server listens on, with the port that was chosen.
@@ -135,7 +135,7 @@ impl MqttServer {
 
     /// Closes all connections and listeners. Devices resend the messages for which they got no PUBACK.
     pub async fn shutdown(&self) {
-        let _late = timeout(LEAVE_TIMEOUT, (self.dismiss)()).await;
+        let _late = timeout(LEAVE_TIMEOUT, (self.disconnect_all)()).await;
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
@@ -148,28 +148,30 @@ impl Drop for MqttServer {
     }
 }
 
-fn dismiss<B: SessionBackend>(door: Arc<MqttServerState<B>>) -> BoxedFuture<()> {
-    door.sites.close(STOPPING);
-    Box::pin(async move { door.places.all_free().await })
+fn disconnect_all<B: SessionBackend>(server: Arc<MqttServerState<B>>) -> BoxedFuture<()> {
+    server.sites.close(STOPPING);
+    Box::pin(async move { server.slots.all_free().await })
 }
 
-fn serve_sent_on<B: SessionBackend>(
-    door: Arc<MqttServerState<B>>,
+fn serve_forwarded<B: SessionBackend>(
+    server: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
 ) -> ForwardedDeviceHandler {
     let runtime = Handle::current();
     ForwardedDeviceHandler(Arc::new(move |stream, client| {
-        let door = door.clone();
+        let server = server.clone();
         let stop = stop.clone();
         let unauthenticated = unauthenticated.clone();
         let serve = async move {
             // The forwarding node has the same limit for connections that await a response.
-            let Some(coming) = unauthenticated.come(client.addr.ip()).await else { return door.made_room(client.addr) };
-            let place = coming.place().await;
+            let Some(admitted) = unauthenticated.admit(client.addr.ip()).await else {
+                return server.record_eviction(client.addr);
+            };
+            let slot = admitted.slot().await;
             let until = Instant::now() + CONNECT_TIMEOUT;
-            door.serve(PreLoginConnection { stream, client, is_sent_on: true, place, until }).await;
+            server.serve(PreLoginConnection { stream, client, is_forwarded: true, slot, until }).await;
         };
         let served = async move {
             tokio::select! {
@@ -212,7 +214,7 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 /// The task that accepts a port's connections.
 struct AcceptLoop<B: SessionBackend> {
     port: PortProtocols,
-    door: Arc<MqttServerState<B>>,
+    server: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -235,27 +237,27 @@ impl<B: SessionBackend> AcceptLoop<B> {
                 }
             };
             if !open_files::may_keep(&stream) {
-                self.door.options.stats.count(RejectionReason::Files);
+                self.server.options.stats.count(RejectionReason::Files);
                 continue;
             }
             // Responses are small and the client waits for each, so disable Nagle's algorithm.
             let _ = stream.set_nodelay(true);
-            let coming = tokio::select! {
+            let admitted = tokio::select! {
                 () = self.stop.cancelled() => return,
-                coming = self.unauthenticated.come(peer.ip()) => coming,
+                admitted = self.unauthenticated.admit(peer.ip()) => admitted,
             };
-            let Some(coming) = coming else {
-                self.door.made_room(peer);
+            let Some(admitted) = admitted else {
+                self.server.record_eviction(peer);
                 continue;
             };
-            let door = self.door.clone();
+            let server = self.server.clone();
             let port = self.port.clone();
             let stop = self.stop.clone();
             self.tasks.spawn(async move {
                 let serve = async {
-                    let place = coming.place().await;
+                    let slot = admitted.slot().await;
                     // Boxed, so that waiting connections do not hold the memory of this large future.
-                    Box::pin(door.serve_tcp(&port, stream, peer, place)).await;
+                    Box::pin(server.serve_tcp(&port, stream, peer, slot)).await;
                 };
                 tokio::select! {
                     () = stop.cancelled() => {}

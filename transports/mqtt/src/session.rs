@@ -32,10 +32,10 @@ use crate::{azure, plain};
 /// The session of an authenticated device.
 pub(crate) struct DeviceSession<S, B> {
     pub(crate) wire: PacketStream<S>,
-    pub(crate) asking: TwinCommandSender<B>,
+    pub(crate) commands: TwinCommandSender<B>,
     pub(crate) login: DeviceLogin,
     pub(crate) clock: Arc<dyn Clock>,
-    heard: Instant,
+    last_packet_at: Instant,
     /// Whether this connection resumes the session of an earlier one.
     pub(crate) is_resumed: bool,
     /// The last sequence numbers of this stay that the twin has accepted: of reports here, and of events and alarms
@@ -45,17 +45,17 @@ pub(crate) struct DeviceSession<S, B> {
     pub(crate) alarms: Seq,
     pub(crate) listening: Subscriptions,
     /// The subscriptions stored in the twin, of this and other dialects.
-    pub(crate) kept: StoredSubscriptions,
+    pub(crate) stored: StoredSubscriptions,
     /// The version of `desired` that the twin records as delivered.
     pub(crate) delivered: Version,
     /// The version of `desired` that the device has, or will have once it has read everything.
     pub(crate) known: Version,
     pub(crate) unconfirmed: UnackedPublishes,
-    pub(crate) unheard: Option<UnackedDesiredChange>,
+    pub(crate) unacked_qos0: Option<UnackedDesiredChange>,
     /// Set while handling a SUBSCRIBE that asks not to be sent the current `desired`.
     skips_current: bool,
     /// Whether the cluster has stored the device's will.
-    pub(crate) has_kept_will: bool,
+    pub(crate) has_stored_will: bool,
     /// The retry queue for the stored will, in case the cluster refuses to publish or discard it.
     pub(crate) refused_wills: Arc<RefusedWills>,
 }
@@ -64,36 +64,36 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Creates a session from the twin's `delivered` version of `desired` and its stored subscriptions.
     pub(crate) fn new(
         wire: PacketStream<S>,
-        asking: TwinCommandSender<B>,
+        commands: TwinCommandSender<B>,
         login: DeviceLogin,
         clock: Arc<dyn Clock>,
         delivered: Version,
-        kept: StoredSubscriptions,
+        stored: StoredSubscriptions,
     ) -> Self {
-        let known = if login.clean { Version::default() } else { kept.known(login.dialect, delivered) };
-        let session = kept.session(login.dialect).filter(|_| !login.clean);
+        let known = if login.clean { Version::default() } else { stored.known(login.dialect, delivered) };
+        let session = stored.session(login.dialect).filter(|_| !login.clean);
         let listening = session.unwrap_or_default();
-        asking.link.takes_calls(listening.calls);
-        asking.link.takes_updates(login.dialect == TopicDialect::Azure && listening.desired.is_some());
-        asking.link.desired_changed();
+        commands.link.takes_calls(listening.calls);
+        commands.link.takes_updates(login.dialect == TopicDialect::Azure && listening.desired.is_some());
+        commands.link.desired_changed();
         Self {
             wire,
-            asking,
+            commands,
             login,
             clock,
-            heard: Instant::now(),
+            last_packet_at: Instant::now(),
             is_resumed: session.is_some(),
             reports: Seq::default(),
             events: Seq::default(),
             alarms: Seq::default(),
             listening,
-            kept,
+            stored,
             delivered,
             known,
             unconfirmed: UnackedPublishes::default(),
-            unheard: None,
+            unacked_qos0: None,
             skips_current: false,
-            has_kept_will: false,
+            has_stored_will: false,
             refused_wills: Arc::default(),
         }
     }
@@ -106,11 +106,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             }
         };
         if matches!(ended, DisconnectReason::Forbidden(_) | DisconnectReason::QoS2) {
-            self.asking.tell_refused(&ended.to_string());
+            self.commands.audit_refusal(&ended.to_string());
         }
-        if self.to_keep() != self.kept {
+        if self.subscriptions_to_store() != self.stored {
             // An MQTT 5 client's DISCONNECT has just set the session expiry interval to 0.
-            self.asking.backend.submit(&self.login.device, self.listens(self.to_keep()), 0, ReplyHandle::once(|_| ()));
+            self.commands.backend.submit(
+                &self.login.device,
+                self.listens(self.subscriptions_to_store()),
+                0,
+                ReplyHandle::once(|_| ()),
+            );
         }
         // A device that reconnects at once ends this session before its DISCONNECT is read, and so does a failed write.
         let was_cut_short =
@@ -125,30 +130,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     }
 
     async fn turn(&mut self) -> Result<(), DisconnectReason> {
-        if let Some(why) = self.asking.link.why_ended() {
+        if let Some(why) = self.commands.link.why_ended() {
             return Err(DisconnectReason::Closed(why));
         }
-        if let Some(call) = self.asking.link.next_call() {
+        if let Some(call) = self.commands.link.next_call() {
             return self.send_call(call).await;
         }
         if let Some(qos) = self.listening.desired
-            && self.unconfirmed.has_room(self.wire.terms().receive_max)
-            && self.asking.link.take_desired()
+            && self.unconfirmed.has_room(self.wire.parameters().receive_max)
+            && self.commands.link.take_desired()
         {
             return self.send_desired(qos).await;
         }
         if let Some(packet) = self.wire.take()? {
-            self.heard = Instant::now();
-            self.is_there().await?;
+            self.last_packet_at = Instant::now();
+            self.confirm_qos0_delivery().await?;
             return self.handle(packet).await;
         }
-        let silent_at = self.heard + self.login.silence_max;
+        let silent_at = self.last_packet_at + self.login.silence_max;
         tokio::select! {
             // Check for received packets before the keep-alive timeout, because a commit may have taken longer than
             // that timeout.
             biased;
-            _ = self.asking.link.ended() => Ok(()),
-            () = self.asking.link.woken() => Ok(()),
+            _ = self.commands.link.ended() => Ok(()),
+            () = self.commands.link.woken() => Ok(()),
             read = self.wire.fill() => read,
             () = sleep_until(silent_at) => Err(DisconnectReason::Silent(self.login.silence_max)),
         }
@@ -164,7 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 for filter in &filters {
                     self.listen(filter, None, RetainPolicy::Never);
                 }
-                self.keep(self.to_keep()).await?;
+                self.store_subscriptions(self.subscriptions_to_store()).await?;
                 self.wire.unsuback(packet, filters.len()).await
             }
             ClientPacket::Pingreq => self.wire.pingresp().await,
@@ -185,32 +190,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         };
         let granted: Vec<Option<QoS>> = filters.iter().map(grant).collect();
         for (wanted, _) in filters.iter().zip(&granted).filter(|(_, granted)| granted.is_none()) {
-            self.asking.tell_refused(&format!("the device may not subscribe to {:?}", &*wanted.filter));
+            self.commands.audit_refusal(&format!("the device may not subscribe to {:?}", &*wanted.filter));
         }
         if std::mem::take(&mut self.skips_current) {
             // Read the version before the SUBACK, so that every later change is delivered.
-            self.known = self.asking.view().await?.desired_version().map_err(unreadable)?;
+            self.known = self.commands.view().await?.desired_version().map_err(unreadable)?;
         }
-        self.keep(self.to_keep()).await?;
+        self.store_subscriptions(self.subscriptions_to_store()).await?;
         self.wire.suback(packet, &granted).await
     }
 
     /// The subscriptions to store in the twin. They include this dialect's only if its session outlives the connection.
-    fn to_keep(&self) -> StoredSubscriptions {
-        let lasts = self.wire.terms().session_seconds > 0;
-        self.kept.with(lasts.then_some(self.listening), self.login.dialect)
+    fn subscriptions_to_store(&self) -> StoredSubscriptions {
+        let lasts = self.wire.parameters().session_seconds > 0;
+        self.stored.with(lasts.then_some(self.listening), self.login.dialect)
     }
 
     fn listens(&self, StoredSubscriptions(listens): StoredSubscriptions) -> TwinCommand {
-        TwinCommand::Listens { gateway: self.asking.sender.gateway.clone(), listens }
+        TwinCommand::Listens { gateway: self.commands.sender.gateway.clone(), listens }
     }
 
     /// Stores the subscriptions in the twin if they have changed, and waits for the commit. A SUBACK is sent only
     /// afterwards.
-    pub(crate) async fn keep(&mut self, kept: StoredSubscriptions) -> Result<(), DisconnectReason> {
-        if kept != self.kept {
-            self.asking.ask(self.listens(kept), 0).await?.map_err(DisconnectReason::NotTaken)?;
-            self.kept = kept;
+    pub(crate) async fn store_subscriptions(&mut self, stored: StoredSubscriptions) -> Result<(), DisconnectReason> {
+        if stored != self.stored {
+            self.commands.ask(self.listens(stored), 0).await?.map_err(DisconnectReason::NotTaken)?;
+            self.stored = stored;
         }
         Ok(())
     }
@@ -222,7 +227,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             TopicDialect::Azure if filter == azure::TWIN_ANSWERS => return true,
             TopicDialect::Azure if filter == azure::CALLS => {
                 self.listening.calls = qos.is_some();
-                self.asking.link.takes_calls(qos.is_some());
+                self.commands.link.takes_calls(qos.is_some());
                 return true;
             }
             // Cloud-to-device messages are never sent. The subscription is granted because many programs request it at
@@ -232,7 +237,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             TopicDialect::Plain => match plain::own(filter, &self.login.device) {
                 Some("methods/#") => {
                     self.listening.calls = qos.is_some();
-                    self.asking.link.takes_calls(qos.is_some());
+                    self.commands.link.takes_calls(qos.is_some());
                     return true;
                 }
                 Some("refused") => {
@@ -246,7 +251,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.skips_current = qos.is_some() && current == RetainPolicy::Never;
             let is_new = self.listening.desired.is_none();
             self.listening.desired = qos;
-            self.asking.link.takes_updates(self.login.dialect == TopicDialect::Azure && qos.is_some());
+            self.commands.link.takes_updates(self.login.dialect == TopicDialect::Azure && qos.is_some());
             if self.login.dialect == TopicDialect::Plain {
                 // Each subscription begins with the current state, unless the client says otherwise.
                 match current {
@@ -255,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                     RetainPolicy::IfNew | RetainPolicy::Never => {}
                 }
             }
-            self.asking.link.desired_changed();
+            self.commands.link.desired_changed();
         }
         wants_desired
     }
@@ -265,7 +270,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         // name.
         if call.method.contains(['/', '+', '#', '?', '%']) {
             let result = CallResult { twin: call.twin, call: call.call, outcome: CallOutcome::NoSuchMethod };
-            self.asking.backend.call_answered(&self.asking.sender.gateway, result);
+            self.commands.backend.call_answered(&self.commands.sender.gateway, result);
             return Ok(());
         }
         let topic = match self.login.dialect {
@@ -287,14 +292,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Stores the will, subscriptions and model id, and sends the CONNACK. `had_will` is true if a will of an earlier
     /// connection is stored.
     pub(crate) async fn begin(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
-        self.keep_will(had_will).await?;
-        self.keep(self.to_keep()).await?;
+        self.store_will(had_will).await?;
+        self.store_subscriptions(self.subscriptions_to_store()).await?;
         if self.login.dialect == TopicDialect::Azure {
             let model = DeviceNote::Model(std::mem::take(&mut self.login.model_id));
-            self.asking.ask(TwinCommand::Note(model), 0).await?.map_err(DisconnectReason::NotTaken)?;
+            self.commands.ask(TwinCommand::Note(model), 0).await?.map_err(DisconnectReason::NotTaken)?;
         }
         let state = SessionState { is_resumed: self.is_resumed, kept_seconds: u32::MAX };
-        self.wire.let_in(state, self.login.device.as_str()).await
+        self.wire.accept_connect(state, self.login.device.as_str()).await
     }
 }
 

@@ -51,19 +51,19 @@ pub(crate) struct SiteGateway {
     links: Mutex<HashMap<TwinId, Arc<DeviceMailbox>>>,
     clients: Mutex<HashMap<ClientKey, Arc<DeviceMailbox>>>,
     /// Memory budget for queued updates of `desired`, in bytes and shared by all sites.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     closed: CancellationToken,
 }
 
 impl SiteGateway {
-    pub(crate) fn new(gateway: GatewayId, outbox: OutboxId, room: Arc<Semaphore>) -> Self {
+    pub(crate) fn new(gateway: GatewayId, outbox: OutboxId, budget: Arc<Semaphore>) -> Self {
         Self {
             gateway,
             outbox,
             stays: AtomicU64::new(0),
             links: Mutex::default(),
             clients: Mutex::default(),
-            room,
+            budget,
             closed: CancellationToken::new(),
         }
     }
@@ -154,7 +154,7 @@ impl Downlink for SiteGateway {
 
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         if let Some(link) = self.link(twin) {
-            link.desired_became(version, ops, &self.room);
+            link.desired_became(version, ops, &self.budget);
         }
     }
 
@@ -232,12 +232,12 @@ pub(crate) struct SiteGateways<B: SessionBackend> {
     /// The gateway sessions, at most one per site.
     by_id: Mutex<HashMap<SiteId, SiteSessionSlot<B>>>,
     /// Memory budget for queued updates of `desired`, which every [`SiteGateway`] shares.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
 }
 
 impl<B: SessionBackend> SiteGateways<B> {
     pub(crate) fn new(backend: Arc<B>) -> Self {
-        Self { backend, by_id: Mutex::default(), room: Arc::new(Semaphore::new(UPDATES_BYTES_MAX)) }
+        Self { backend, by_id: Mutex::default(), budget: Arc::new(Semaphore::new(UPDATES_BYTES_MAX)) }
     }
 
     /// Returns the site's gateway, and opens a session for it if necessary.
@@ -296,7 +296,7 @@ impl<B: SessionBackend> SiteGateways<B> {
             lan: None,
             follows_outage: false,
         };
-        let site = Arc::new(SiteGateway::new(gateway, outbox, self.room.clone()));
+        let site = Arc::new(SiteGateway::new(gateway, outbox, self.budget.clone()));
         let grant = self.backend.open_session(hello, site.clone()).await?;
         Ok(SiteSession { site, number: grant.session, backend: self.backend.clone() })
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::limits::TOLD_EVERY;
+use crate::limits::REJECTION_LOG_INTERVAL;
 
 /// Why a client was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct MqttStats {
 struct RejectedConnections {
     total: AtomicU64,
     /// The time of the last log line about these rejections, and the total then.
-    told: Mutex<Option<(Instant, u64)>>,
+    last_logged: Mutex<Option<(Instant, u64)>>,
 }
 
 impl MqttStats {
@@ -83,23 +83,23 @@ impl MqttStats {
     }
 
     pub(crate) fn count(&self, why: RejectionReason) {
-        if let (Some(clients), Some(advice)) = (self.count_and_tell(why), why.advice()) {
+        if let (Some(clients), Some(advice)) = (self.count_for_log(why), why.advice()) {
             tracing::warn!(clients, reason = why.name(), "{advice}");
         }
     }
 
     /// Counts a rejection. If a log line is due, returns the number of rejections since the last one.
-    fn count_and_tell(&self, why: RejectionReason) -> Option<u64> {
+    fn count_for_log(&self, why: RejectionReason) -> Option<u64> {
         let count = &self.not_let_in[why as usize];
         let total = count.total.fetch_add(1, Ordering::Relaxed) + 1;
-        let mut told = count.told.lock();
-        let told_of = match *told {
-            Some((at, _)) if at.elapsed() < TOLD_EVERY => return None,
+        let mut last_logged = count.last_logged.lock();
+        let logged_total = match *last_logged {
+            Some((at, _)) if at.elapsed() < REJECTION_LOG_INTERVAL => return None,
             Some((_, total)) => total,
             None => 0,
         };
-        *told = Some((Instant::now(), total));
-        Some(total.saturating_sub(told_of))
+        *last_logged = Some((Instant::now(), total));
+        Some(total.saturating_sub(logged_total))
     }
 }
 
@@ -151,15 +151,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn clients_over_the_limit_are_counted_and_logged_periodically() {
         let stats = Arc::<MqttStats>::default();
-        let places = ClientSlots::new(2, stats.clone());
-        let (first, _second) = (places.take().unwrap(), places.take().unwrap());
-        assert!(places.take().is_none() && places.take().is_none());
+        let slots = ClientSlots::new(2, stats.clone());
+        let (first, _second) = (slots.take().unwrap(), slots.take().unwrap());
+        assert!(slots.take().is_none() && slots.take().is_none());
         assert_eq!((stats.connected(), stats.not_let_in(RejectionReason::Full)), (2, 2));
         drop(first);
-        assert!(stats.connected() == 1 && places.take().is_some());
-        assert_eq!(stats.count_and_tell(RejectionReason::Full), None, "it has just told of the first");
-        tokio::time::advance(TOLD_EVERY).await;
-        assert_eq!(stats.count_and_tell(RejectionReason::Full), Some(3), "those since the first");
-        assert_eq!(stats.count_and_tell(RejectionReason::Crowded), Some(1));
+        assert!(stats.connected() == 1 && slots.take().is_some());
+        assert_eq!(stats.count_for_log(RejectionReason::Full), None, "it has just told of the first");
+        tokio::time::advance(REJECTION_LOG_INTERVAL).await;
+        assert_eq!(stats.count_for_log(RejectionReason::Full), Some(3), "those since the first");
+        assert_eq!(stats.count_for_log(RejectionReason::Crowded), Some(1));
     }
 }

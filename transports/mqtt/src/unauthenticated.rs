@@ -34,7 +34,7 @@ pub(crate) struct PreLoginLimiter(Arc<PreLoginLimiterInner>);
 struct PreLoginLimiterInner {
     max: usize,
     waiting_max: usize,
-    kept: Mutex<PreLoginTable>,
+    table: Mutex<PreLoginTable>,
     /// Notified when a slot is free again.
     left: Notify,
     /// Notified when the queue has room again.
@@ -99,7 +99,7 @@ impl PreLoginTable {
 
     /// The next connection to evict, and the time until which it is protected: the oldest among the sources with the
     /// most connections.
-    fn next_to_go(&self) -> Option<(u64, Instant)> {
+    fn next_to_evict(&self) -> Option<(u64, Instant)> {
         let most = self.by_source.most();
         let next = self.by_age.iter().find(|(_, connection)| self.by_source.of(connection.source) == most);
         next.map(|(number, connection)| (*number, connection.since + SIGN_IN_MIN))
@@ -132,9 +132,9 @@ pub(crate) struct PreLoginQueueTicket {
 
 impl PreLoginAdmission {
     /// Waits for a slot: until one is free, or another connection may be evicted.
-    pub(crate) async fn place(self) -> PreLoginSlot {
+    pub(crate) async fn slot(self) -> PreLoginSlot {
         let waiting = match self {
-            Self::In(place) => return place,
+            Self::In(slot) => return slot,
             Self::Waits(waiting) => waiting,
         };
         let all = &waiting.all;
@@ -143,8 +143,8 @@ impl PreLoginAdmission {
             let mut left = pin!(all.0.left.notified());
             // Register before the check, so that a slot that is freed after it wakes this task.
             left.as_mut().enable();
-            let until = match all.enter(&mut all.0.kept.lock(), waiting.source) {
-                Ok(place) => return place,
+            let until = match all.enter(&mut all.0.table.lock(), waiting.source) {
+                Ok(slot) => return slot,
                 Err(until) => until,
             };
             tokio::select! {
@@ -157,7 +157,7 @@ impl PreLoginAdmission {
 
 impl Drop for PreLoginQueueTicket {
     fn drop(&mut self) {
-        self.all.0.kept.lock().waiting.remove(self.source);
+        self.all.0.table.lock().waiting.remove(self.source);
         self.all.0.moved.notify_one();
     }
 }
@@ -165,12 +165,12 @@ impl Drop for PreLoginQueueTicket {
 impl PreLoginLimiter {
     /// Creates a limiter with `max` slots and a queue of `waiting_max`.
     pub(crate) fn new(max: usize, waiting_max: usize) -> Self {
-        let kept = Mutex::default();
+        let table = Mutex::default();
         let first = tokio::sync::Mutex::default();
         Self(Arc::new(PreLoginLimiterInner {
             max,
             waiting_max,
-            kept,
+            table,
             left: Notify::new(),
             moved: Notify::new(),
             first,
@@ -179,29 +179,29 @@ impl PreLoginLimiter {
 
     /// Whether more than half of the slots are taken.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.0.kept.lock().by_age.len() > self.0.max / 2
+        self.0.table.lock().by_age.len() > self.0.max / 2
     }
 
     /// Gives a new connection a slot or a place in the queue, and waits while the queue is full.
     ///
     /// Returns `None`, which refuses the connection, if the queue is full and its source has more than its share of it.
-    pub(crate) async fn come(&self, from: IpAddr) -> Option<PreLoginAdmission> {
+    pub(crate) async fn admit(&self, from: IpAddr) -> Option<PreLoginAdmission> {
         let source = source(from);
         loop {
             let mut moved = pin!(self.0.moved.notified());
             moved.as_mut().enable();
             {
-                let mut kept = self.0.kept.lock();
-                if (kept.waiting.all == 0 || self.is_beside_a_crowd(&kept, source))
-                    && let Ok(place) = self.enter(&mut kept, source)
+                let mut table = self.0.table.lock();
+                if (table.waiting.all == 0 || self.may_evict_crowd(&table, source))
+                    && let Ok(slot) = self.enter(&mut table, source)
                 {
-                    return Some(PreLoginAdmission::In(place));
+                    return Some(PreLoginAdmission::In(slot));
                 }
-                if kept.waiting.all < self.0.waiting_max {
-                    kept.waiting.add(source);
+                if table.waiting.all < self.0.waiting_max {
+                    table.waiting.add(source);
                     return Some(PreLoginAdmission::Waits(PreLoginQueueTicket { source, all: self.clone() }));
                 }
-                if kept.waiting.of(source) > self.0.waiting_max / SHARE {
+                if table.waiting.of(source) > self.0.waiting_max / SHARE {
                     return None;
                 }
             }
@@ -210,29 +210,29 @@ impl PreLoginLimiter {
     }
 
     /// Whether some source holds more than its share of the slots, and `source` less.
-    fn is_beside_a_crowd(&self, kept: &PreLoginTable, source: IpAddr) -> bool {
+    fn may_evict_crowd(&self, table: &PreLoginTable, source: IpAddr) -> bool {
         let share = self.0.max / SHARE;
-        kept.by_source.most() > share && kept.by_source.of(source) < share
+        table.by_source.most() > share && table.by_source.of(source) < share
     }
 
     /// Takes a slot, evicting a connection if necessary. If none may be evicted yet, returns the time at which one may.
-    fn enter(&self, kept: &mut PreLoginTable, source: IpAddr) -> Result<PreLoginSlot, Instant> {
+    fn enter(&self, table: &mut PreLoginTable, source: IpAddr) -> Result<PreLoginSlot, Instant> {
         let now = Instant::now();
-        if kept.by_age.len() >= self.0.max
-            && let Some((number, until)) = kept.next_to_go()
+        if table.by_age.len() >= self.0.max
+            && let Some((number, until)) = table.next_to_evict()
         {
-            if until > now && !self.is_beside_a_crowd(kept, source) {
+            if until > now && !self.may_evict_crowd(table, source) {
                 return Err(until);
             }
-            if let Some(gone) = kept.remove(number) {
+            if let Some(gone) = table.remove(number) {
                 gone.evicted.cancel();
             }
         }
-        kept.last += 1;
-        let number = kept.last;
+        table.last += 1;
+        let number = table.last;
         let evicted = CancellationToken::new();
-        kept.by_age.insert(number, PreLoginEntry { source, since: now, evicted: evicted.clone() });
-        kept.by_source.add(source);
+        table.by_age.insert(number, PreLoginEntry { source, since: now, evicted: evicted.clone() });
+        table.by_source.add(source);
         Ok(PreLoginSlot { number, all: self.clone(), evicted })
     }
 }
@@ -246,7 +246,7 @@ impl PreLoginSlot {
 
 impl Drop for PreLoginSlot {
     fn drop(&mut self) {
-        if self.all.0.kept.lock().remove(self.number).is_some() {
+        if self.all.0.table.lock().remove(self.number).is_some() {
             self.all.0.left.notify_one();
         }
     }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     async fn enter(all: &PreLoginLimiter, from: IpAddr) -> PreLoginSlot {
-        all.come(from).await.unwrap().place().await
+        all.admit(from).await.unwrap().slot().await
     }
 
     #[tokio::test(start_paused = true)]
@@ -281,12 +281,12 @@ mod tests {
             // second and third.
             assert_eq!(waited, if crowd.len() == 4 { SIGN_IN_MIN } else { Duration::ZERO });
         }
-        let gone: Vec<bool> = crowd.iter().map(|place| place.evicted.is_cancelled()).collect();
+        let gone: Vec<bool> = crowd.iter().map(|slot| slot.evicted.is_cancelled()).collect();
         assert_eq!(gone, [true, true, true, false, false, false]);
         assert!(!slow.evicted.is_cancelled());
         drop((slow, crowd));
-        let kept = all.0.kept.lock();
-        assert!(kept.by_age.is_empty() && kept.by_source.each.is_empty() && kept.waiting.each.is_empty());
+        let table = all.0.table.lock();
+        assert!(table.by_age.is_empty() && table.by_source.each.is_empty() && table.waiting.each.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -294,11 +294,11 @@ mod tests {
         let (all, mut fleet, begun) = (PreLoginLimiter::new(8, 32), JoinSet::new(), Instant::now());
         for device in 0..200 {
             // This waits while the queue is full.
-            let coming = all.come(ip(device)).await.unwrap();
+            let admitted = all.admit(ip(device)).await.unwrap();
             fleet.spawn(async move {
-                let place = coming.place().await;
+                let slot = admitted.slot().await;
                 tokio::select! {
-                    () = place.evicted() => false,
+                    () = slot.evicted() => false,
                     // Simulates the login.
                     () = sleep_until(Instant::now() + SIGN_IN_MIN / 2) => true,
                 }
@@ -312,8 +312,8 @@ mod tests {
     async fn flooding_host_does_not_delay_other_hosts() {
         let (all, mut flood, mut turned_away) = (PreLoginLimiter::new(16, 64), JoinSet::new(), 0);
         for _ in 0..1000 {
-            match all.come(ip(1)).await {
-                Some(coming) => _ = flood.spawn(async move { coming.place().await.evicted().await }),
+            match all.admit(ip(1)).await {
+                Some(admitted) => _ = flood.spawn(async move { admitted.slot().await.evicted().await }),
                 None => turned_away += 1,
             }
         }
@@ -323,6 +323,6 @@ mod tests {
             devices.push(enter(&all, ip(device)).await);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        assert!(devices.iter().all(|place| !place.evicted.is_cancelled()));
+        assert!(devices.iter().all(|slot| !slot.evicted.is_cancelled()));
     }
 }

@@ -79,12 +79,12 @@ mod tests {
 
     #[test]
     fn patch_needs_earlier_pubacks_but_a_whole_section_does_not() {
-        for (dialect, heard) in
+        for (dialect, expected) in
             [(TopicDialect::Azure, [None, Some(6), Some(7)]), (TopicDialect::Plain, [Some(6), None, Some(7)])]
         {
             let (mut unconfirmed, packets) = sent([5, 6, 7]);
             let confirmed = [1, 0, 2].map(|at: usize| unconfirmed.confirmed(packets[at], dialect));
-            assert_eq!(confirmed, heard.map(|version| version.map(Version::new)));
+            assert_eq!(confirmed, expected.map(|version| version.map(Version::new)));
         }
     }
 

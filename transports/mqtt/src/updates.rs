@@ -18,7 +18,7 @@ struct DesiredUpdate {
     /// The version of `desired` after this update.
     version: Version,
     ops: Vec<Op>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Desired updates that wait for a device, in order.
@@ -28,11 +28,11 @@ pub(crate) struct DesiredUpdateQueue(VecDeque<DesiredUpdate>);
 impl DesiredUpdateQueue {
     /// Queues an update. If the queue or the memory budget is full, clears the queue instead, which is useless with a
     /// gap.
-    pub(crate) fn add(&mut self, version: Version, ops: &[Op], room: &Arc<Semaphore>) {
+    pub(crate) fn add(&mut self, version: Version, ops: &[Op], budget: &Arc<Semaphore>) {
         let bytes = u32::try_from(ops.iter().map(weight).sum::<usize>()).unwrap_or(u32::MAX);
-        match room.clone().try_acquire_many_owned(bytes) {
-            Ok(room) if self.0.len() < UPDATES_MAX => {
-                self.0.push_back(DesiredUpdate { version, ops: ops.to_vec(), _room: room });
+        match budget.clone().try_acquire_many_owned(bytes) {
+            Ok(budget) if self.0.len() < UPDATES_MAX => {
+                self.0.push_back(DesiredUpdate { version, ops: ops.to_vec(), _permit: budget });
             }
             _ => self.0.clear(),
         }
@@ -83,10 +83,10 @@ mod tests {
 
     #[test]
     fn queue_returns_consecutive_updates_and_is_cleared_on_gap_or_overflow() {
-        let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(10_000)));
+        let (mut updates, budget) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(10_000)));
         let add = |updates: &mut DesiredUpdateQueue, version| {
-            updates.add(Version::new(version), &removal(&version.to_string()), &room);
-            room.available_permits()
+            updates.add(Version::new(version), &removal(&version.to_string()), &budget);
+            budget.available_permits()
         };
         for version in [4, 5, 6, 8] {
             assert!(add(&mut updates, version) < 10_000);
@@ -97,19 +97,19 @@ mod tests {
         for version in 0..=UPDATES_MAX as u64 {
             add(&mut updates, version);
         }
-        assert!(updates.is_empty() && room.available_permits() == 10_000);
-        updates.add(Version::new(1), &removal(&"k".repeat(10_000)), &room);
+        assert!(updates.is_empty() && budget.available_permits() == 10_000);
+        updates.add(Version::new(1), &removal(&"k".repeat(10_000)), &budget);
         assert!(updates.is_empty(), "there is no room");
     }
 
     #[test]
     fn update_is_charged_by_heap_size_not_json_size() {
-        let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(1_000_000)));
+        let (mut updates, budget) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(1_000_000)));
         let small = || Value::Object([("a".into(), 1.into())].into());
         let value = Value::Object((0..500).map(|number| (number.to_string().into(), small())).collect());
-        updates.add(Version::new(1), &[Op::Replace { path: Path::root(), value }], &room);
+        updates.add(Version::new(1), &[Op::Replace { path: Path::root(), value }], &budget);
         // Each small object allocates its own B-tree node, with capacity for 11 members.
-        let taken = 1_000_000 - room.available_permits();
+        let taken = 1_000_000 - budget.available_permits();
         assert!(taken > 500 * 11 * size_of::<(Box<str>, Value)>(), "{taken}");
     }
 }

@@ -31,8 +31,8 @@ pub(crate) fn publish_head(first: u8, body: &[u8]) -> Result<PublishPacket, Fram
 pub(crate) fn connect(body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect3::decode(body, at)?;
-    all_of(body, *at)?;
-    let terms = ConnectionParameters::of_version3(!connect.clean_session);
+    check_no_trailing_bytes(body, *at)?;
+    let parameters = ConnectionParameters::of_version3(!connect.clean_session);
     let connect = ConnectPacket {
         protocol: connect.protocol,
         client_id: connect.client_id,
@@ -42,7 +42,7 @@ pub(crate) fn connect(body: &[u8]) -> Result<(ConnectPacket, ConnectionParameter
         clean: connect.clean_session,
         will: connect.last_will.map(|will| MqttWill { qos: will.qos, topic: will.topic_name, payload: will.message }),
     };
-    Ok((connect, terms))
+    Ok((connect, parameters))
 }
 
 /// Decodes any packet but a CONNECT.
@@ -69,12 +69,12 @@ pub(crate) fn decode(first: u8, body: &[u8]) -> Result<ClientPacket, FrameError>
         PacketType::Disconnect => ClientPacket::Disconnect,
         _ => return Err(FrameError::NotForServers),
     };
-    all_of(body, *at)?;
+    check_no_trailing_bytes(body, *at)?;
     Ok(packet)
 }
 
 /// Checks that no bytes follow the packet.
-pub(crate) fn all_of(body: &[u8], read: usize) -> Result<(), FrameError> {
+pub(crate) fn check_no_trailing_bytes(body: &[u8], read: usize) -> Result<(), FrameError> {
     if read == body.len() { Ok(()) } else { Err(FrameError::Trailing) }
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     let code = match denial {
         ConnackFailure::Version => ConnectReturnCode::UnacceptableProtocolVersion,
         ConnackFailure::Identifier => ConnectReturnCode::IdentifierRejected,
-        ConnackFailure::Unauthorized | ConnackFailure::Exchange => ConnectReturnCode::NotAuthorized,
+        ConnackFailure::Unauthorized | ConnackFailure::EnhancedAuth => ConnectReturnCode::NotAuthorized,
         ConnackFailure::Unavailable => ConnectReturnCode::ServerUnavailable,
     };
     Written::from(Connack::new(false, code)).encode()

@@ -20,25 +20,25 @@ use crate::packet::{
     ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttVersion, MqttWill, PublishPacket,
     RetainPolicy, SessionState, SubscriptionRequest,
 };
-use crate::version3::all_of;
+use crate::version3::check_no_trailing_bytes;
 
 /// Decodes a CONNECT and the connection's parameters.
 pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect5::decode(body, at, Header::new_with(first, body.len() as u32, 0)?)?;
-    all_of(body, *at)?;
+    check_no_trailing_bytes(body, *at)?;
     let asked = connect.properties;
     if asked.receive_max == Some(0) || asked.max_packet_size == Some(0) {
         return Err(FrameError::Forbidden("Receive Maximum and Maximum Packet Size must not be 0"));
     }
-    let terms = ConnectionParameters {
+    let parameters = ConnectionParameters {
         version: MqttVersion::Five,
         session_seconds: asked.session_expiry_interval.unwrap_or_default(),
         packet_bytes_max: asked.max_packet_size.map_or(usize::MAX, |bytes| bytes as usize),
         receive_max: asked.receive_max.unwrap_or(u16::MAX),
         // Request Problem Information defaults to true.
         wants_reasons: asked.request_problem_info != Some(false),
-        wants_exchange: asked.auth_method.is_some(),
+        wants_enhanced_auth: asked.auth_method.is_some(),
         wants_id: connect.client_id.is_empty(),
         keep_alive_seconds: connect.keep_alive,
     };
@@ -51,11 +51,15 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
         clean: connect.clean_start,
         will: connect.last_will.map(|will| MqttWill { qos: will.qos, topic: will.topic_name, payload: will.payload }),
     };
-    Ok((connect, terms))
+    Ok((connect, parameters))
 }
 
-/// Decodes any packet but a CONNECT. A DISCONNECT may change the session expiry interval in `terms`.
-pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -> Result<ClientPacket, FrameError> {
+/// Decodes any packet but a CONNECT. A DISCONNECT may change the session expiry interval in `parameters`.
+pub(crate) fn decode(
+    first: u8,
+    body: &[u8],
+    parameters: &mut ConnectionParameters,
+) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;
     let packet = match header.typ {
@@ -92,39 +96,39 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -
         PacketType::Disconnect => {
             let Disconnect { reason_code, properties } = Disconnect::decode(body, at, header)?;
             let asked = properties.session_expiry_interval;
-            if terms.session_seconds == 0 && asked.is_some_and(|seconds| seconds > 0) {
+            if parameters.session_seconds == 0 && asked.is_some_and(|seconds| seconds > 0) {
                 return Err(FrameError::Forbidden(
                     "DISCONNECT cannot set a Session Expiry Interval if it was 0 in CONNECT",
                 ));
             }
-            terms.session_seconds = asked.unwrap_or(terms.session_seconds);
+            parameters.session_seconds = asked.unwrap_or(parameters.session_seconds);
             // Any other reason code is an abnormal disconnect, which publishes the will.
             let is_normal = reason_code == DisconnectReasonCode::NormalDisconnect;
             if is_normal { ClientPacket::Disconnect } else { ClientPacket::DisconnectWithWill }
         }
         _ => return Err(FrameError::NotForServers),
     };
-    all_of(body, *at)?;
+    check_no_trailing_bytes(body, *at)?;
     Ok(packet)
 }
 
 /// Encodes a successful CONNACK. `name` is assigned as the client id if the client sent none, and `packet_bytes_max` is
 /// the largest packet that it may send.
 pub(crate) fn connack(
-    terms: &ConnectionParameters,
+    parameters: &ConnectionParameters,
     state: SessionState,
     name: &str,
     packet_bytes_max: usize,
 ) -> Result<VarBytes, Error> {
     let keep_alive_max = KEEP_ALIVE_MAX.as_secs() as u16;
-    let has_keep_alive = (1..=keep_alive_max).contains(&terms.keep_alive_seconds);
+    let has_keep_alive = (1..=keep_alive_max).contains(&parameters.keep_alive_seconds);
     let properties = ConnackProperties {
         // Omitted if the client gets the interval that it requested.
         session_expiry_interval: Some(state.kept_seconds)
-            .filter(|kept| terms.session_seconds > 0 && terms.session_seconds != *kept),
+            .filter(|kept| parameters.session_seconds > 0 && parameters.session_seconds != *kept),
         max_qos: Some(QoS::Level1),
         max_packet_size: Some(packet_bytes_max as u32),
-        assigned_client_id: terms.wants_id.then(|| name.into()),
+        assigned_client_id: parameters.wants_id.then(|| name.into()),
         subscription_id_available: Some(false),
         shared_subscription_available: Some(false),
         server_keep_alive: (!has_keep_alive).then_some(keep_alive_max),
@@ -141,7 +145,7 @@ pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
         ConnackFailure::Version => ConnectReasonCode::UnsupportedProtocolVersion,
         ConnackFailure::Identifier => ConnectReasonCode::ClientIdentifierNotValid,
         ConnackFailure::Unauthorized => ConnectReasonCode::NotAuthorized,
-        ConnackFailure::Exchange => ConnectReasonCode::BadAuthMethod,
+        ConnackFailure::EnhancedAuth => ConnectReasonCode::BadAuthMethod,
         ConnackFailure::Unavailable => ConnectReasonCode::ServerUnavailable,
     };
     Written::from(Connack::new(false, code)).encode()
@@ -152,35 +156,39 @@ pub(crate) fn publish(qos_pid: QosPid, retain: bool, topic: TopicName, payload: 
 }
 
 /// Encodes a PUBACK, with an error code if the message was refused.
-pub(crate) fn puback(terms: &ConnectionParameters, packet: Pid, refusal: Option<&Refusal>) -> Result<VarBytes, Error> {
+pub(crate) fn puback(
+    parameters: &ConnectionParameters,
+    packet: Pid,
+    refusal: Option<&Refusal>,
+) -> Result<VarBytes, Error> {
     let Some(refusal) = refusal else { return Written::from(Puback::new_success(packet)).encode() };
     let reason_code = match refusal {
         Refusal::TooLarge { .. } | Refusal::Busy { .. } | Refusal::KeysUsedUp { .. } => PubackReasonCode::QuotaExceeded,
         Refusal::Invalid { .. } => PubackReasonCode::PayloadFormatInvalid,
         _ => PubackReasonCode::ImplementationSpecificError,
     };
-    refusing_puback(terms, packet, reason_code, refusal)
+    refusing_puback(parameters, packet, reason_code, refusal)
 }
 
 /// Refuses a message because the client may not publish to its topic.
-pub(crate) fn forbidding_puback(terms: &ConnectionParameters, packet: Pid, why: &str) -> Result<VarBytes, Error> {
-    refusing_puback(terms, packet, PubackReasonCode::NotAuthorized, &why)
+pub(crate) fn forbidding_puback(parameters: &ConnectionParameters, packet: Pid, why: &str) -> Result<VarBytes, Error> {
+    refusing_puback(parameters, packet, PubackReasonCode::NotAuthorized, &why)
 }
 
 fn refusing_puback(
-    terms: &ConnectionParameters,
+    parameters: &ConnectionParameters,
     packet: Pid,
     reason_code: PubackReasonCode,
     why: &impl ToString,
 ) -> Result<VarBytes, Error> {
     let mut puback = Puback::new(packet, reason_code);
     let code_alone = Written::from(puback.clone()).encode()?;
-    if !terms.wants_reasons {
+    if !parameters.wants_reasons {
         return Ok(code_alone);
     }
     puback.properties = PubackProperties { reason_string: Some(reason(why)), ..PubackProperties::default() };
     let whole = Written::from(puback).encode()?;
-    Ok(if whole.as_ref().len() <= terms.packet_bytes_max { whole } else { code_alone })
+    Ok(if whole.as_ref().len() <= parameters.packet_bytes_max { whole } else { code_alone })
 }
 
 pub(crate) fn suback(packet: Pid, granted: &[Option<QoS>]) -> Result<VarBytes, Error> {
@@ -198,7 +206,7 @@ pub(crate) fn unsuback(packet: Pid, filters: usize) -> Result<VarBytes, Error> {
 
 /// Encodes the DISCONNECT to send before closing. Returns `None` if the connection is lost, the client has
 /// disconnected, or the packet exceeds its maximum size.
-pub(crate) fn disconnect(terms: &ConnectionParameters, ended: &DisconnectReason) -> Option<VarBytes> {
+pub(crate) fn disconnect(parameters: &ConnectionParameters, ended: &DisconnectReason) -> Option<VarBytes> {
     let reason_code = match ended {
         DisconnectReason::Lost | DisconnectReason::Left => return None,
         DisconnectReason::Closed(why) if why == REPLACED => DisconnectReasonCode::SessionTakenOver,
@@ -221,7 +229,7 @@ pub(crate) fn disconnect(terms: &ConnectionParameters, ended: &DisconnectReason)
     };
     let mut disconnect = Disconnect::new(reason_code);
     disconnect.properties = DisconnectProperties { reason_string: Some(reason(ended)), ..Default::default() };
-    let fits = |packet: &VarBytes| packet.as_ref().len() <= terms.packet_bytes_max;
+    let fits = |packet: &VarBytes| packet.as_ref().len() <= parameters.packet_bytes_max;
     let whole = Written::from(disconnect).encode().ok().filter(fits);
     whole.or_else(|| Written::from(Disconnect::new(reason_code)).encode().ok().filter(fits))
 }

@@ -27,7 +27,7 @@ use crate::plain::{self, PlainMessageKind};
 use crate::session::DeviceSession;
 
 /// Converts a will into a report, event or alarm for the device's twin.
-pub(crate) fn last_message(
+pub(crate) fn will_message(
     topic: &str,
     payload: &[u8],
     device: &TwinId,
@@ -36,7 +36,7 @@ pub(crate) fn last_message(
     let json = || parse(payload, "will").map_err(|error| Refusal::Invalid { message: error.to_string() });
     // The usual will is a word such as `offline`.
     let string = || Value::String(String::from_utf8_lossy(payload).into());
-    match plain::said(topic, device) {
+    match plain::parse_topic(topic, device) {
         Some(PlainMessageKind::Report) => {
             let ops = ops_of_patch(json()?);
             check_ops(&ops, SectionKind::Reported)?;
@@ -60,31 +60,31 @@ pub(crate) fn last_message(
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Stores the device's will in the cluster, so that it outlives this node. `had_will` is true if a will of an
     /// earlier connection is stored, which is then replaced or deleted.
-    pub(crate) async fn keep_will(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
-        let Some(attachment) = self.asking.link.attachment() else { return Ok(()) };
+    pub(crate) async fn store_will(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
+        let Some(attachment) = self.commands.link.attachment() else { return Ok(()) };
         let kept = self.login.will.as_ref().map(|MqttWill { topic, payload, .. }| {
             let payload = String::from_utf8_lossy(payload).into_owned();
             let silence_ms = self.login.silence_max.as_millis() as u64;
             KeptWill { attachment, silence_ms, topic: topic.to_string(), payload }
         });
-        self.has_kept_will = kept.is_some();
+        self.has_stored_will = kept.is_some();
         let change = match kept {
             Some(will) => WillChange::Keep(will),
             None if had_will => WillChange::Forget(attachment),
             None => return Ok(()),
         };
-        change_will(&self.asking, change).await.map_err(DisconnectReason::NotTaken)
+        change_will(&self.commands, change).await.map_err(DisconnectReason::NotTaken)
     }
 
     /// Deletes the stored will without publishing it, as after a normal DISCONNECT.
     pub(crate) async fn forget_will(&mut self) {
-        if std::mem::take(&mut self.has_kept_will)
-            && let Some(attachment) = self.asking.link.attachment()
-            && let Err(refusal) = change_will(&self.asking, WillChange::Forget(attachment)).await
+        if std::mem::take(&mut self.has_stored_will)
+            && let Some(attachment) = self.commands.link.attachment()
+            && let Err(refusal) = change_will(&self.commands, WillChange::Forget(attachment)).await
             && refusal != Refusal::Superseded
         {
             tracing::info!(device = %self.login.device, %refusal, "failed to remove the will message of a disconnected MQTT device");
-            self.leave_for_later(&refusal, WillOutcome::Forget);
+            self.retry_will_later(&refusal, WillOutcome::Forget);
         }
     }
 
@@ -99,50 +99,50 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let Some(MqttWill { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
         // Only the newer connection may set the device's state. The twin may not know that connection yet, and would
         // take a report or alarm from the will as the latest state.
-        let is_event = matches!(plain::said(&topic, &self.login.device), Some(PlainMessageKind::Event(_)));
+        let is_event = matches!(plain::parse_topic(&topic, &self.login.device), Some(PlainMessageKind::Event(_)));
         if is_replaced && !is_event {
             return;
         }
         // Use a new mailbox: the old one may be closed, which would cancel the wait for the twin's response.
-        let link = DeviceMailbox::new(self.asking.link.number, self.asking.link.peer);
-        if let Some(attachment) = self.asking.link.attachment() {
+        let link = DeviceMailbox::new(self.commands.link.number, self.commands.link.peer);
+        if let Some(attachment) = self.commands.link.attachment() {
             link.attached_as(attachment);
         }
-        self.asking.link = Arc::new(link);
-        if !is_replaced && self.has_kept_will {
-            match publish_kept(&self.asking, &topic, &payload, self.clock.wall()).await {
+        self.commands.link = Arc::new(link);
+        if !is_replaced && self.has_stored_will {
+            match publish_stored(&self.commands, &topic, &payload, self.clock.wall()).await {
                 // A newer connection has attached the device. An event is still published, below.
                 Err(Refusal::Superseded) if is_event => {}
                 Ok(()) | Err(Refusal::Superseded) => return,
                 Err(refusal) => {
-                    self.leave_for_later(&refusal, WillOutcome::Publish);
-                    return tell_unpublished(&self.login.device, &refusal);
+                    self.retry_will_later(&refusal, WillOutcome::Publish);
+                    return log_unpublished(&self.login.device, &refusal);
                 }
             }
         }
-        let published = match last_message(&topic, &payload, &self.login.device, self.clock.wall()) {
+        let published = match will_message(&topic, &payload, &self.login.device, self.clock.wall()) {
             Ok(WillMessage::Event { name, payload }) => self.event(&name, payload).await,
             Ok(WillMessage::Report(ops)) => self.commit_state(StateBody::Report(ops), payload.len()).await,
             Ok(WillMessage::Alarm(alarm)) => self.alarm(*alarm).await,
             Err(refusal) => Ok(Err(refusal)),
         };
         if let Err(why) = published.and_then(|taken| taken.map_err(DisconnectReason::NotTaken)) {
-            tell_unpublished(&self.login.device, &why);
+            log_unpublished(&self.login.device, &why);
         }
     }
 
     /// Hands the stored will to `kept_wills.rs` if the refusal is temporary. A full disk can last longer than the
     /// session retries.
-    fn leave_for_later(&self, refusal: &Refusal, outcome: WillOutcome) {
-        if let Some(attachment) = self.asking.link.attachment().filter(|_| retry_after(refusal).is_some()) {
+    fn retry_will_later(&self, refusal: &Refusal, outcome: WillOutcome) {
+        if let Some(attachment) = self.commands.link.attachment().filter(|_| retry_after(refusal).is_some()) {
             self.refused_wills.add(self.login.device.clone(), attachment, outcome);
         }
     }
 }
 
-async fn change_will<B: SessionBackend>(asking: &TwinCommandSender<B>, change: WillChange) -> Result<(), Refusal> {
+async fn change_will<B: SessionBackend>(commands: &TwinCommandSender<B>, change: WillChange) -> Result<(), Refusal> {
     let bytes = if let WillChange::Keep(will) = &change { will.topic.len() + will.payload.len() } else { 0 };
-    match asking.ask(TwinCommand::Will(Box::new(change)), bytes).await {
+    match commands.ask(TwinCommand::Will(Box::new(change)), bytes).await {
         Ok(answer) => answer.map(drop),
         Err(DisconnectReason::NotTaken(refusal)) => Err(refusal),
         Err(ended) => Err(Refusal::Unavailable { message: ended.to_string(), retry_after_ms: 100 }),
@@ -150,18 +150,18 @@ async fn change_will<B: SessionBackend>(asking: &TwinCommandSender<B>, change: W
 }
 
 /// Publishes a stored will and removes it in the same commit, so that no other node publishes it again.
-async fn publish_kept<B: SessionBackend>(
-    asking: &TwinCommandSender<B>,
+async fn publish_stored<B: SessionBackend>(
+    commands: &TwinCommandSender<B>,
     topic: &str,
     payload: &[u8],
     now: WallTime,
 ) -> Result<(), Refusal> {
-    let attachment = asking.link.attachment().ok_or(Refusal::NotAttached)?;
-    let message = last_message(topic, payload, &asking.device, now)?;
-    change_will(asking, WillChange::Publish(attachment, message)).await
+    let attachment = commands.link.attachment().ok_or(Refusal::NotAttached)?;
+    let message = will_message(topic, payload, &commands.device, now)?;
+    change_will(commands, WillChange::Publish(attachment, message)).await
 }
 
-fn tell_unpublished(device: &TwinId, why: &dyn std::fmt::Display) {
+fn log_unpublished(device: &TwinId, why: &dyn std::fmt::Display) {
     tracing::info!(%device, %why, "failed to publish the will message of an MQTT device");
 }
 
@@ -191,7 +191,7 @@ mod tests {
         };
         let (session, mut device) = session(answer, Some(will));
         device.write_all(unread).await.unwrap();
-        session.asking.link.end(why);
+        session.commands.link.end(why);
         session.run().await;
         std::iter::from_fn(|| commands.try_recv().ok()).count()
     }
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn a_will_that_is_not_json_is_published_as_a_string() {
         let lamp = TwinId::new("lamp").unwrap();
-        let offline = |topic: &str| last_message(topic, b"offline", &lamp, WallTime::new(0));
+        let offline = |topic: &str| will_message(topic, b"offline", &lamp, WallTime::new(0));
         let event = WillMessage::Event { name: "gone".to_owned(), payload: "offline".into() };
         assert_eq!(offline("twins/lamp/events/gone"), Ok(event));
         let Ok(WillMessage::Alarm(alarm)) = offline("twins/lamp/alarms/gone") else { panic!("no alarm") };

@@ -31,7 +31,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     }
 
     /// Waits until the client's first packet is complete, without consuming it.
-    pub(crate) async fn begun(&mut self) -> Result<(), DisconnectReason> {
+    pub(crate) async fn wait_for_first_packet(&mut self) -> Result<(), DisconnectReason> {
         while !self.packets.is_whole()? {
             self.fill().await?;
         }
@@ -39,8 +39,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     }
 
     /// The bytes received but not yet consumed.
-    pub(crate) fn untaken(&self) -> &[u8] {
-        self.packets.untaken()
+    pub(crate) fn unconsumed(&self) -> &[u8] {
+        self.packets.unconsumed()
     }
 
     /// Returns the next packet without consuming it, if it is complete.
@@ -59,9 +59,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     }
 
     /// Raises the packet size limit to that of a device's messages. Large packets draw on the given memory budget.
-    pub(crate) fn takes_messages(&mut self, room: Arc<Semaphore>) {
+    pub(crate) fn takes_messages(&mut self, budget: Arc<Semaphore>) {
         self.packets.set_max(MESSAGE_PACKET_BYTES_MAX);
-        self.packets.set_room(room);
+        self.packets.set_budget(budget);
     }
 
     /// Consumes and returns the next packet, if it is complete.
@@ -90,7 +90,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             // Renews tokio's cooperative scheduling budget, without which a read can be pending although bytes have
             // arrived.
             yield_now().await;
-            let before = self.untaken().len();
+            let before = self.unconsumed().len();
             let has_read = tokio::select! {
                 biased;
                 read = self.fill() => read.is_ok(),
@@ -99,25 +99,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             if !has_read {
                 break;
             }
-            read_bytes += self.untaken().len() - before;
+            read_bytes += self.unconsumed().len() - before;
         }
         false
     }
 
     /// The connection's parameters, from the client's CONNECT.
-    pub(crate) fn terms(&self) -> &ConnectionParameters {
-        self.packets.terms()
+    pub(crate) fn parameters(&self) -> &ConnectionParameters {
+        self.packets.parameters()
     }
 
     fn is_version5(&self) -> bool {
-        self.terms().version == MqttVersion::Five
+        self.parameters().version == MqttVersion::Five
     }
 
     /// Sends a successful CONNACK. `name` is assigned as the client id if an MQTT 5 client sent none.
-    pub(crate) async fn let_in(&mut self, state: SessionState, name: &str) -> Result<(), DisconnectReason> {
-        let connack = match self.terms().version {
+    pub(crate) async fn accept_connect(&mut self, state: SessionState, name: &str) -> Result<(), DisconnectReason> {
+        let connack = match self.parameters().version {
             MqttVersion::Three => version3::connack(state.is_resumed),
-            MqttVersion::Five => version5::connack(self.terms(), state, name, self.packets.max()),
+            MqttVersion::Five => version5::connack(self.parameters(), state, name, self.packets.max()),
         };
         self.send(connack).await
     }
@@ -142,7 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         let topic = TopicName::try_from(topic).map_err(FrameError::from)?;
         let write = if self.is_version5() { version5::publish } else { version3::publish };
         let publish = write(qos_pid, retain, topic, payload).map_err(FrameError::from)?;
-        if publish.as_ref().len() > self.terms().packet_bytes_max {
+        if publish.as_ref().len() > self.parameters().packet_bytes_max {
             return Ok(false);
         }
         self.write(publish.as_ref()).await.map(|()| true)
@@ -150,25 +150,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
 
     /// Sends the PUBACK for a message that was committed or permanently refused.
     pub(crate) async fn puback(&mut self, packet: Pid, refusal: Option<&Refusal>) -> Result<(), DisconnectReason> {
-        let puback = match self.terms().version {
+        let puback = match self.parameters().version {
             MqttVersion::Three => version3::puback(packet),
-            MqttVersion::Five => version5::puback(self.terms(), packet, refusal),
+            MqttVersion::Five => version5::puback(self.parameters(), packet, refusal),
         };
         self.send(puback).await
     }
 
     /// Acknowledges a message whose topic is not allowed. Only MQTT 5 can say that it was refused.
     pub(crate) async fn puback_forbidden(&mut self, packet: Pid, why: &str) -> Result<(), DisconnectReason> {
-        let puback = match self.terms().version {
+        let puback = match self.parameters().version {
             MqttVersion::Three => version3::puback(packet),
-            MqttVersion::Five => version5::forbidding_puback(self.terms(), packet, why),
+            MqttVersion::Five => version5::forbidding_puback(self.parameters(), packet, why),
         };
         self.send(puback).await
     }
 
     /// Sends a SUBACK with the QoS granted for each filter; `None` refuses a filter.
     pub(crate) async fn suback(&mut self, packet: Pid, granted: &[Option<QoS>]) -> Result<(), DisconnectReason> {
-        match self.terms().version {
+        match self.parameters().version {
             MqttVersion::Three => self.write(&version3::suback(packet, granted)).await,
             MqttVersion::Five => self.send(version5::suback(packet, granted)).await,
         }
@@ -187,7 +187,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     /// Closes the connection. An MQTT 5 client is first sent a DISCONNECT with the reason.
     pub(crate) async fn end(&mut self, why: &DisconnectReason) {
         if self.is_version5()
-            && let Some(disconnect) = version5::disconnect(self.terms(), why)
+            && let Some(disconnect) = version5::disconnect(self.parameters(), why)
         {
             let _ = timeout(Duration::from_secs(1), self.write(disconnect.as_ref())).await;
         }
@@ -202,7 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     async fn send(&mut self, packet: Result<VarBytes, Error>) -> Result<(), DisconnectReason> {
         let packet = packet.map_err(FrameError::from)?;
         let bytes = packet.as_ref().len();
-        let max = self.terms().packet_bytes_max;
+        let max = self.parameters().packet_bytes_max;
         if bytes > max {
             return Err(DisconnectReason::Forbidden(format!(
                 "a response of {bytes} bytes exceeds the client's maximum packet size of {max}"

@@ -7,7 +7,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_mqtt::{BoxedFuture, DeviceRouting, ForwardingConnection, TlsClient};
 
-use super::sent_on;
+use super::connection_info;
 
 /// The routing for one client, whose site is in `cell`.
 pub(super) struct CellMqttRouting {
@@ -37,7 +37,7 @@ impl DeviceRouting for CellMqttRouting {
         let cells = self.cells.clone();
         let cell = self.cell;
         Box::pin(async move {
-            let (stream, over) = cells.open_device(cell, sent_on(client)).await?;
+            let (stream, over) = cells.open_device(cell, connection_info(client)).await?;
             Ok(ForwardingConnection { stream, over: Box::pin(over) })
         })
     }

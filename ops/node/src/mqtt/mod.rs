@@ -57,20 +57,20 @@ pub(crate) fn start(
     let options = MqttOptions {
         addr,
         reset_key: certificates.reset_key(),
-        https: https.map(|(addr, rest)| HttpsPort { addr, serve: by_rest(rest) }),
+        https: https.map(|(addr, rest)| HttpsPort { addr, serve: rest_handler(rest) }),
         tls: certificates.mqtt_server_config()?,
         hub_name,
         master_key: Arc::new(move || master_key(&keys).ok().flatten()),
         certificates: Arc::new(RegisteredCredentials(cells.clone(), cluster.feature())),
         client_sessions: Arc::new(StoredClientSessions(cluster.clone())),
         nodes: Arc::new(ClusterMqttRouting(cluster.clone())),
-        on_happened: Arc::new(move |happened| tell(&watch, happened)),
+        on_incident: Arc::new(move |incident| audit_incident(&watch, incident)),
         clock,
         stats,
     };
     let server = MqttServer::start(options, Arc::new(cells));
     let server = server.map_err(|(addr, cause)| NodeError::Mqtt { addr, cause })?;
-    let sent_on = server.sent_on().clone();
+    let forwarded_handler = server.forwarded_handler().clone();
     cluster.node().on_device(Arc::new(move |stream, client| {
         let DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name } = client;
         // A node that does not send thumbprints yields zeros, with which no device is registered.
@@ -80,7 +80,7 @@ pub(crate) fn start(
             ends_at: ends_at.map(WallTime::new),
             thumbprints,
         });
-        sent_on.serve(stream, TlsClient { addr, certificate, alpn, issued, server_name });
+        forwarded_handler.serve(stream, TlsClient { addr, certificate, alpn, issued, server_name });
     }));
     Ok(server)
 }
@@ -89,12 +89,15 @@ pub(crate) fn start(
 struct ClusterMqttRouting(CellHandle);
 
 impl DeviceRouting for ClusterMqttRouting {
-    fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
+    fn of_client(
+        &self,
+        claimed_identity: &mut dyn FnMut() -> Option<ClaimedIdentity>,
+    ) -> Option<Arc<dyn DeviceRouting>> {
         if !self.0.registry().has_further_cells() {
             return None;
         }
         let cells = DeviceCells::new(self.0.node());
-        let (cell, certificate) = match whose()? {
+        let (cell, certificate) = match claimed_identity()? {
             ClaimedIdentity::Device(device) => (cells.cell_of_device(&device), None),
             ClaimedIdentity::Client(sha256) => (cells.cell_of_certificate(&sha256), Some(sha256)),
         };
@@ -135,14 +138,14 @@ impl DeviceRouting for ClusterMqttRouting {
     fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>> {
         let cluster = self.0.clone();
         Box::pin(async move {
-            let (stream, over) = cluster.open_device(sent_on(client)).await?;
+            let (stream, over) = cluster.open_device(connection_info(client)).await?;
             Ok(ForwardingConnection { stream, over: Box::pin(over) })
         })
     }
 }
 
 /// Converts a client's TLS details into the form in which they are forwarded to another node.
-fn sent_on(TlsClient { addr, certificate, alpn, issued, server_name }: TlsClient) -> DeviceConnectionInfo {
+fn connection_info(TlsClient { addr, certificate, alpn, issued, server_name }: TlsClient) -> DeviceConnectionInfo {
     let thumbprints = certificate.map(|key| (key.thumbprints.sha1, key.thumbprints.sha256));
     let certificate = certificate.map(|key| (key.sha256, key.ends_at.map(WallTime::get)));
     DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name }
@@ -150,7 +153,7 @@ fn sent_on(TlsClient { addr, certificate, alpn, issued, server_name }: TlsClient
 
 fn master_key(cluster: &CellHandle) -> Result<Option<MasterKey>, Refusal> {
     let former = cluster.registry().former_device_master_key()?;
-    Ok(cluster.registry().device_master_key()?.map(|key| MasterKey::new(&key).beside(former.as_ref())))
+    Ok(cluster.registry().device_master_key()?.map(|key| MasterKey::new(&key).with_previous(former.as_ref())))
 }
 
 /// Looks up credentials in the cluster. Credentials that cannot be read admit nobody.
@@ -189,7 +192,7 @@ impl CredentialLookup for RegisteredCredentials {
 }
 
 /// Returns a handler that passes HTTP connections to the REST server.
-fn by_rest(rest: ForwardedStreams) -> ServeHttp {
+fn rest_handler(rest: ForwardedStreams) -> ServeHttp {
     // Bounds the connections that wait for the REST server to take them. From then on, its own limit of unauthenticated
     // connections applies.
     let waiting = Arc::new(Semaphore::new(UNAUTHENTICATED_HTTP_MAX));
@@ -206,8 +209,8 @@ fn by_rest(rest: ForwardedStreams) -> ServeHttp {
     })
 }
 
-fn tell(watch: &SecurityMonitor, happened: MqttIncident) {
-    match happened {
+fn audit_incident(watch: &SecurityMonitor, incident: MqttIncident) {
+    match incident {
         MqttIncident::Refused { device, peer, why } => {
             let from = peer.ip().to_string();
             watch.seen(SecurityEventKind::CredentialRefused, from.clone(), |record| {
@@ -225,11 +228,11 @@ fn tell(watch: &SecurityMonitor, happened: MqttIncident) {
                 record.from = Some(from);
             });
         }
-        MqttIncident::Replaced { device, peer, standing } => {
+        MqttIncident::Replaced { device, peer, previous_peer } => {
             watch.seen(SecurityEventKind::CredentialConflict, device.clone(), |record| {
-                let standing = standing.ip();
+                let previous_peer = previous_peer.ip();
                 record.detail = Some(format!(
-                    "over MQTT: the device was already connected from {standing}; that connection was closed"
+                    "over MQTT: the device was already connected from {previous_peer}; that connection was closed"
                 ));
                 record.from = Some(peer.ip().to_string());
                 record.target = Some(device);

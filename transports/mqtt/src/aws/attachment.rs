@@ -23,7 +23,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// which may take the attachment from an older client.
     pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
         let is_free = |why: String| why == REPLACED || why == DELETED;
-        self.attachment.take_if(|guard| guard.asking.link.why_ended().is_some_and(is_free));
+        self.attachment.take_if(|guard| guard.commands.link.why_ended().is_some_and(is_free));
         if self.attachment.is_some() || Instant::now() < self.attach_at {
             return Ok(());
         }
@@ -45,9 +45,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             before.end(REPLACED);
         }
         let sender = self.site.sender(&link);
-        let asking = TwinCommandSender { backend: self.backend.clone(), device: thing, link, sender };
-        let guard = SiteDeviceGuard { site: self.site.clone(), asking };
-        match guard.asking.attach().await {
+        let commands = TwinCommandSender { backend: self.backend.clone(), device: thing, link, sender };
+        let guard = SiteDeviceGuard { site: self.site.clone(), commands };
+        match guard.commands.attach().await {
             Ok(()) => {
                 self.attachment = Some(guard);
                 self.accept_calls();
@@ -64,7 +64,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Whether the thing has a twin in this site that no other gateway serves. If a gateway serves it, the client is an
     /// application, not its device.
     async fn is_unserved(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
-        let office = match self.asking(thing).view().await {
+        let office = match self.command_sender(thing).view().await {
             Ok(view) => view.office().ok().flatten(),
             Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_none() => None,
             Err(ended) => return Err(ended),

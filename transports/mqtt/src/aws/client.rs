@@ -33,7 +33,7 @@ pub(crate) struct AwsClient {
     /// Whether the client asks for a clean session, which discards any stored one.
     pub(crate) clean: bool,
     /// Whether the client id is valid as the key of a persistent session.
-    pub(crate) may_be_kept: bool,
+    pub(crate) can_persist: bool,
 }
 
 /// Whether a CONNECT is from an AWS client. AWS's SDKs describe themselves in the user name; other AWS clients send a
@@ -79,7 +79,7 @@ pub(crate) fn sign_in(
         site,
         silence_max: silence_max(connect, CLIENT_KEEP_ALIVE_MIN),
         clean: connect.clean,
-        may_be_kept: (1..=CLIENT_ID_BYTES_MAX).contains(&connect.client_id.len()),
+        can_persist: (1..=CLIENT_ID_BYTES_MAX).contains(&connect.client_id.len()),
     })
 }
 
@@ -104,7 +104,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         client: AwsClient,
         peer: SocketAddr,
     ) {
-        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
+        let Some(_slot) = self.slots.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let id = client.key.id.clone();
         let entered = match self.enter_client(&client, peer).await {
             Ok(entered) => entered,
@@ -144,7 +144,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             before.end(REPLACED);
             if link.take_over(&before) {
                 let device = format!("AWS client {}", key.id);
-                (self.options.on_happened)(MqttIncident::Replaced { device, peer, standing: before.peer });
+                (self.options.on_incident)(MqttIncident::Replaced { device, peer, previous_peer: before.peer });
             }
         }
         Ok(SiteClientGuard { site, key, link })

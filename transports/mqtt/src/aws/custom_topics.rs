@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_transports::server::SessionBackend;
 
-use super::session::{AwsClientSession, not_its_own};
+use super::session::{AwsClientSession, unauthorized_thing};
 use crate::azure::{TELEMETRY, message_event};
 use crate::ended::DisconnectReason;
 
@@ -57,7 +57,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         body: &[u8],
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
         if !self.may_access_thing(thing).await? {
-            return Err(not_its_own(thing));
+            return Err(unauthorized_thing(thing));
         }
         let payload = message_event(body, &[("topic", JsonText::from(&Value::from(topic)))]);
         let site = self.client.site.clone();
@@ -65,12 +65,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let event = TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload };
         // The event has no sequence number, so it is retried only if it was certainly not committed.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
-        match self.asking(thing).ask_while(event, bytes, is_busy).await? {
+        match self.command_sender(thing).ask_while(event, bytes, is_busy).await? {
             // No PUBACK: the client resends the message on its next connection.
             Err(refusal) if refusal == Refusal::OutcomeUnknown || refusal.retry_after().is_some() => {
                 Err(DisconnectReason::NotTaken(refusal))
             }
-            Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => Err(not_its_own(thing)),
+            Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => Err(unauthorized_thing(thing)),
             answer => Ok(answer.map(drop)),
         }
     }

@@ -101,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         let mut thing = self.things.remove(&id).unwrap_or_default();
         let outcome = self.listen_to_thing(&id, &mut thing, subtopic).await;
-        if thing.is_heard() {
+        if thing.has_filters() {
             self.things.insert(id, thing);
         }
         outcome
@@ -115,11 +115,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     ) -> Result<Result<FirstMessages, String>, DisconnectReason> {
         let was_watching = thing.watching.is_some();
         let follows_changes = topic::follows_changes(filter);
-        if !was_watching && (follows_changes || thing.hears_changes()) {
+        if !was_watching && (follows_changes || thing.subscribes_to_changes()) {
             // The watch begins before the read, so no change falls between the two.
             let watching = self.backend.watch(id, self.changes.clone());
             let view = if watching.is_some() { self.view(id).await?.ok() } else { None };
-            let known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.room));
+            let known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.budget));
             if watching.is_none() || known.is_some() != view.is_some() {
                 thing.forget(filter);
                 return Ok(Err("this node has reached its limit of things with shadow subscriptions".to_owned()));
@@ -132,9 +132,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             first =
                 notifications::outstanding(id, &ThingState::of(&known.view).map_err(unreadable)?, self.clock.wall());
         }
-        first.retain(|(subtopic, _)| !(was_watching && thing.hears(subtopic)));
+        first.retain(|(subtopic, _)| !(was_watching && thing.is_subscribed_to(subtopic)));
         thing.listen(filter);
-        first.retain(|(subtopic, _)| thing.hears(subtopic));
+        first.retain(|(subtopic, _)| thing.is_subscribed_to(subtopic));
         Ok(Ok(first.into_iter().map(|message| (id.clone(), message)).collect()))
     }
 
@@ -144,25 +144,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let Some((id, subtopic)) = topic::split(filter) else { return };
         let Some(thing) = self.things.get_mut(&id) else { return };
         thing.forget(subtopic);
-        if !thing.hears_changes() {
+        if !thing.subscribes_to_changes() {
             thing.watching = None;
             thing.known = None;
         }
-        if !thing.is_heard() {
+        if !thing.has_filters() {
             self.things.remove(&id);
         }
     }
 
     /// Handles a change of a thing, by this client or another.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
-        if !self.touches(id) {
+        if !self.has_access(id) {
             // Keep the filters in the session. Otherwise the client would resume it without them, and believe that it
             // is still subscribed.
             if let Some(thing) = self.things.get_mut(id) {
                 thing.watching = None;
                 thing.known = None;
             }
-            if self.may_touch_anything() {
+            if self.has_any_access() {
                 return Ok(());
             }
             return Err(DisconnectReason::Closed(
@@ -186,7 +186,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let Some(thing) = self.things.get_mut(id).filter(|thing| thing.watching.is_some()) else { return Ok(()) };
         let current = ThingState::of(&view).map_err(unreadable)?;
         let previous = thing.known.take().map(|known| ThingState::of(&known.view)).transpose().map_err(unreadable)?;
-        thing.known = LastSentShadow::new(&view, &self.room);
+        thing.known = LastSentShadow::new(&view, &self.budget);
         if thing.known.is_none() {
             // The twin has outgrown the budget. On its next connection, the client learns which subscriptions are refused.
             let what = "shadow subscriptions have reached their memory limit".to_owned();

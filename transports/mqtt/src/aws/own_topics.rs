@@ -67,7 +67,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// or the attachment change.
     pub(super) fn accept_calls(&self) {
         if let Some(attachment) = &self.attachment {
-            attachment.asking.link.takes_calls(!self.own_topics.filters.is_empty());
+            attachment.commands.link.takes_calls(!self.own_topics.filters.is_empty());
         }
     }
 
@@ -95,7 +95,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let qos_pid = match matching.map(|(_, qos)| *qos).max() {
             None => return Ok(Some(answered(404, "the device has no subscription that matches the topic"))),
             Some(QoS::Level0) => QosPid::Level0,
-            Some(_) if own.unacknowledged.len() >= usize::from(self.wire.terms().receive_max.min(UNCONFIRMED_MAX)) => {
+            Some(_)
+                if own.unacknowledged.len() >= usize::from(self.wire.parameters().receive_max.min(UNCONFIRMED_MAX)) =>
+            {
                 return Ok(Some(answered(429, "the device has not acknowledged earlier messages")));
             }
             Some(_) => loop {

@@ -17,7 +17,9 @@ use super::listening::FirstMessages;
 use super::session::AwsClientSession;
 use super::topic;
 use crate::ended::DisconnectReason;
-use crate::limits::{CLIENT_SESSION_LIFE, CLIENT_SESSION_LIFE_MAX, CLIENT_SESSION_PUT_OFF, CLIENT_SESSIONS_SWEPT};
+use crate::limits::{
+    CLIENT_SESSION_LIFE, CLIENT_SESSION_LIFE_MAX, CLIENT_SESSION_RENEW_INTERVAL, CLIENT_SESSION_SWEEP_INTERVAL,
+};
 use crate::options::{ClientSession, ClientSessions, SessionKey};
 use crate::packet::{ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
 use crate::serve::MqttServerState;
@@ -31,29 +33,29 @@ pub(crate) struct SessionPersistence {
     /// How long the session outlives the connection; `None` if it ends with the connection.
     life: Option<Duration>,
     /// The time of the session's next renewal.
-    put_off_at: Instant,
+    renew_at: Instant,
 }
 
 impl SessionPersistence {
     pub(super) fn new(sessions: Arc<dyn ClientSessions>) -> Self {
-        Self { sessions, life: None, put_off_at: Instant::now() }
+        Self { sessions, life: None, renew_at: Instant::now() }
     }
 
     /// Resolves when the session must be renewed.
     pub(super) async fn due(&self) {
         match self.life {
-            Some(_) => sleep_until(self.put_off_at).await,
+            Some(_) => sleep_until(self.renew_at).await,
             None => std::future::pending().await,
         }
     }
 }
 
 /// The session expiry interval that the client's CONNECT or DISCONNECT requests, within AWS's limit.
-fn life(terms: &ConnectionParameters) -> Option<Duration> {
-    match terms.version {
-        _ if terms.session_seconds == 0 => None,
+fn life(parameters: &ConnectionParameters) -> Option<Duration> {
+    match parameters.version {
+        _ if parameters.session_seconds == 0 => None,
         MqttVersion::Three => Some(CLIENT_SESSION_LIFE),
-        MqttVersion::Five => Some(Duration::from_secs(terms.session_seconds.into()).min(CLIENT_SESSION_LIFE_MAX)),
+        MqttVersion::Five => Some(Duration::from_secs(parameters.session_seconds.into()).min(CLIENT_SESSION_LIFE_MAX)),
     }
 }
 
@@ -67,10 +69,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                 return Err(ended);
             }
         };
-        let kept_seconds = self.keeping.life.map_or(0, |life| life.as_secs() as u32);
+        let kept_seconds = self.persistence.life.map_or(0, |life| life.as_secs() as u32);
         let is_resumed = first.is_some();
         let id = self.client.key.id.clone();
-        self.wire.let_in(SessionState { is_resumed, kept_seconds }, &id).await?;
+        self.wire.accept_connect(SessionState { is_resumed, kept_seconds }, &id).await?;
         self.send_first(first.unwrap_or_default()).await?;
         Ok(is_resumed)
     }
@@ -78,22 +80,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Resumes or discards the earlier session, and stores the current one. Returns the messages that follow the
     /// CONNACK, or `None` if no session was resumed.
     async fn prepare(&mut self) -> Result<Option<FirstMessages>, DisconnectReason> {
-        if !self.client.may_be_kept {
+        if !self.client.can_persist {
             return Ok(None);
         }
-        self.keeping.life = life(self.wire.terms());
+        self.persistence.life = life(self.wire.parameters());
         let mut resumed = None;
         if self.client.clean {
             self.forget().await?;
         } else if let Some(session) = self.find().await? {
             let ends_at = session.ends_at;
             resumed = self.resume(session).await?;
-            if let (Some(_), Some(life)) = (&resumed, self.keeping.life) {
+            if let (Some(_), Some(life)) = (&resumed, self.persistence.life) {
                 let spare_ms = ends_at.get() - self.clock.wall().plus(life).get();
-                self.keeping.put_off_at = Instant::now() + Duration::from_millis(spare_ms.max(0) as u64);
+                self.persistence.renew_at = Instant::now() + Duration::from_millis(spare_ms.max(0) as u64);
             }
         }
-        if resumed.is_none() || self.keeping.put_off_at <= Instant::now() {
+        if resumed.is_none() || self.persistence.renew_at <= Instant::now() {
             self.keep().await?;
         }
         Ok(resumed)
@@ -105,11 +107,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 
     async fn find(&mut self) -> Result<Option<ClientSession>, DisconnectReason> {
-        self.keeping.sessions.find(self.session_key()).await.map_err(DisconnectReason::NotTaken)
+        self.persistence.sessions.find(self.session_key()).await.map_err(DisconnectReason::NotTaken)
     }
 
     async fn forget(&mut self) -> Result<(), DisconnectReason> {
-        self.keeping.sessions.forget(self.session_key()).await.map_err(DisconnectReason::NotTaken)
+        self.persistence.sessions.forget(self.session_key()).await.map_err(DisconnectReason::NotTaken)
     }
 
     /// Restores the session's subscriptions. If any of them is now refused, restores none and returns `None`.
@@ -154,28 +156,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     /// Stores the session with the current subscriptions and a new expiry time, if it outlives the connection.
     pub(super) async fn keep(&mut self) -> Result<(), DisconnectReason> {
-        let Some(life) = self.keeping.life else { return Ok(()) };
+        let Some(life) = self.persistence.life else { return Ok(()) };
         let session = ClientSession {
-            ends_at: self.clock.wall().plus(life + CLIENT_SESSION_PUT_OFF),
+            ends_at: self.clock.wall().plus(life + CLIENT_SESSION_RENEW_INTERVAL),
             filters: self.stored_filters(),
         };
-        let kept = self.keeping.sessions.keep(self.session_key(), session).await;
+        let kept = self.persistence.sessions.keep(self.session_key(), session).await;
         if kept.map_err(DisconnectReason::NotTaken)? {
-            self.keeping.put_off_at = Instant::now() + CLIENT_SESSION_PUT_OFF;
+            self.persistence.renew_at = Instant::now() + CLIENT_SESSION_RENEW_INTERVAL;
             return Ok(());
         }
         tracing::warn!(client = %self.client.key.id, "AWS client session not persisted: session limit reached");
-        self.keeping.life = None;
+        self.persistence.life = None;
         self.forget().await
     }
 
     /// Applies the session expiry interval that an MQTT 5 client may set in its DISCONNECT.
     pub(super) async fn leave(&mut self) {
-        let life = life(self.wire.terms()).filter(|_| self.keeping.life.is_some());
-        if life == self.keeping.life {
+        let life = life(self.wire.parameters()).filter(|_| self.persistence.life.is_some());
+        if life == self.persistence.life {
             return;
         }
-        self.keeping.life = life;
+        self.persistence.life = life;
         let left = if life.is_some() { self.keep().await } else { self.forget().await };
         if let Err(ended) = left {
             tracing::debug!(client = %self.client.key.id, reason = %ended, "failed to store AWS client session state on disconnect");
@@ -184,14 +186,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 }
 
 /// Deletes expired sessions periodically, until the server stops.
-pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
+pub(crate) async fn sweep<B: SessionBackend>(server: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
-        if let Err(refusal) = door.options.client_sessions.sweep().await {
+        if let Err(refusal) = server.options.client_sessions.sweep().await {
             tracing::debug!(%refusal, "failed to remove expired AWS client sessions");
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = sleep_until(Instant::now() + CLIENT_SESSIONS_SWEPT) => {}
+            () = sleep_until(Instant::now() + CLIENT_SESSION_SWEEP_INTERVAL) => {}
         }
     }
 }

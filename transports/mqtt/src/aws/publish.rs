@@ -7,7 +7,7 @@ use twin_core::view::TwinView;
 use twin_transports::server::SessionBackend;
 
 use super::notifications::OwnUpdate;
-use super::session::{AwsClientSession, not_its_own};
+use super::session::{AwsClientSession, unauthorized_thing};
 use super::topic::{self, JobRequest, ShadowRequestKind, ThingRequest};
 use crate::ended::DisconnectReason;
 use crate::packet::PublishPacket;
@@ -32,7 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return self.publish_custom(qos_pid.pid(), &topic, payload).await;
         };
         if !self.may_access_thing(&thing).await? {
-            return Err(not_its_own(&thing));
+            return Err(unauthorized_thing(&thing));
         }
         let response = match request {
             ThingRequest::Shadow(name, kind) => self.shadow_request(&thing, name, kind, payload).await?,
@@ -55,7 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                     ThingRequest::Shadow(_, ShadowRequestKind::Update) | ThingRequest::Job(JobRequest::Update(_))
                 );
                 // The client does not subscribe to the rejection, so only the audit log can show it.
-                if is_update && !self.things.get(&thing).is_some_and(|thing| thing.hears(&rejected)) {
+                if is_update && !self.things.get(&thing).is_some_and(|thing| thing.is_subscribed_to(&rejected)) {
                     self.refused(&format!("update of thing {thing} refused: {reason}"));
                 }
                 self.send(&thing, &rejected, &body).await

@@ -39,7 +39,7 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     nodes: Arc<dyn DeviceRouting>,
     pub(super) clock: Arc<dyn Clock>,
     /// Memory budget for the state that clients were last sent of their things, in bytes and shared by all clients.
-    pub(super) room: Arc<Semaphore>,
+    pub(super) budget: Arc<Semaphore>,
     pub(super) client: AwsClient,
     pub(super) site: Arc<SiteGateway>,
     pub(super) link: Arc<DeviceMailbox>,
@@ -47,47 +47,47 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) attachment: Option<SiteDeviceGuard<B>>,
     /// The earliest time for the next attempt to attach.
     pub(super) attach_at: Instant,
-    heard: Instant,
+    last_packet_at: Instant,
     /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, SubscribedThing>,
     pub(super) own_topics: OwnTopics,
     pub(super) changes: Arc<ChangedThings>,
     /// Whether a refused topic of this connection has already been audited.
     pub(super) has_refused_topic: bool,
-    pub(super) keeping: SessionPersistence,
+    pub(super) persistence: SessionPersistence,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
     pub(crate) fn new(
         wire: PacketStream<S>,
-        door: &MqttServerState<B>,
+        server: &MqttServerState<B>,
         client: AwsClient,
         site: Arc<SiteGateway>,
         link: Arc<DeviceMailbox>,
     ) -> Self {
-        let whose = ClaimedIdentity::Client(client.key.certificate);
+        let claimed_identity = ClaimedIdentity::Client(client.key.certificate);
         Self {
             wire,
-            backend: door.backend.serving(&client.site).unwrap_or_else(|| door.backend.clone()),
-            certificates: door.options.certificates.clone(),
-            nodes: door
+            backend: server.backend.serving(&client.site).unwrap_or_else(|| server.backend.clone()),
+            certificates: server.options.certificates.clone(),
+            nodes: server
                 .options
                 .nodes
-                .of_client(&mut || Some(whose.clone()))
-                .unwrap_or_else(|| door.options.nodes.clone()),
-            clock: door.options.clock.clone(),
-            room: door.heard.clone(),
+                .of_client(&mut || Some(claimed_identity.clone()))
+                .unwrap_or_else(|| server.options.nodes.clone()),
+            clock: server.options.clock.clone(),
+            budget: server.last_sent_budget.clone(),
             client,
             site,
             link,
             attachment: None,
             attach_at: Instant::now(),
-            heard: Instant::now(),
+            last_packet_at: Instant::now(),
             things: HashMap::new(),
             own_topics: OwnTopics::default(),
             changes: Arc::default(),
             has_refused_topic: false,
-            keeping: SessionPersistence::new(door.options.client_sessions.clone()),
+            persistence: SessionPersistence::new(server.options.client_sessions.clone()),
         }
     }
 
@@ -125,14 +125,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         if let Some(thing) = self.changes.next() {
             self.changed(&thing).await?;
         }
-        let mailbox = self.attachment.as_ref().map(|attachment| attachment.asking.link.clone());
+        let mailbox = self.attachment.as_ref().map(|attachment| attachment.commands.link.clone());
         let call = mailbox.as_ref().and_then(|mailbox| mailbox.next_call());
         let had_call = call.is_some();
         if let Some(call) = call {
             self.deliver(call).await?;
         }
         if let Some(packet) = self.wire.take()? {
-            self.heard = Instant::now();
+            self.last_packet_at = Instant::now();
             self.attach(false).await?;
             return self.handle(packet).await;
         }
@@ -153,8 +153,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             read = self.wire.fill() => read,
             () = self.changes.some() => Ok(()),
             () = called => Ok(()),
-            () = self.keeping.due() => self.keep().await,
-            () = sleep_until(self.heard + silence_max) => Err(DisconnectReason::Silent(silence_max)),
+            () = self.persistence.due() => self.keep().await,
+            () = sleep_until(self.last_packet_at + silence_max) => Err(DisconnectReason::Silent(silence_max)),
         }
     }
 
@@ -184,14 +184,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     pub(super) async fn view(&mut self, thing: &TwinId) -> Result<Result<TwinView, Refusal>, DisconnectReason> {
         let audience = ViewAudience::Site(self.client.site.clone());
-        match self.asking(thing).ask(TwinCommand::View { audience }, 0).await? {
+        match self.command_sender(thing).ask(TwinCommand::View { audience }, 0).await? {
             Ok(CommandAnswer::View { view, .. }) => Ok(Ok(view)),
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 
-    pub(super) fn asking(&self, thing: &TwinId) -> TwinCommandSender<B> {
+    pub(super) fn command_sender(&self, thing: &TwinId) -> TwinCommandSender<B> {
         let backend = self.backend.clone();
         let link = self.link.clone();
         TwinCommandSender { backend, device: thing.clone(), sender: self.site.sender(&link), link }
@@ -202,11 +202,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// **Invariant:** access is denied only after this node has confirmed that it knows every registration from before
     /// the request. It may have been deposed without knowing it.
     pub(super) async fn may_access_thing(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
-        if self.touches(thing) {
+        if self.has_access(thing) {
             return Ok(true);
         }
         self.nodes.committed_before().await.map_err(DisconnectReason::NotTaken)?;
-        Ok(self.touches(thing))
+        Ok(self.has_access(thing))
     }
 
     /// The only thing that the client's certificate names. As in [`Self::may_access_thing`], `None` is returned only
@@ -218,25 +218,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Ok(Some(thing));
         }
         self.nodes.committed_before().await.map_err(DisconnectReason::NotTaken)?;
-        if !self.may_touch_anything() {
+        if !self.has_any_access() {
             return Err(DisconnectReason::Forbidden("the certificate no longer has access to any thing".to_owned()));
         }
         Ok(self.certificates.only_thing(&certificate))
     }
 
     /// Whether the client's certificate may access the thing, according to this node's current state.
-    pub(super) fn touches(&self, thing: &TwinId) -> bool {
+    pub(super) fn has_access(&self, thing: &TwinId) -> bool {
         self.certificates.may_access_thing(&self.client.key.certificate, thing)
     }
 
-    pub(super) fn may_touch_anything(&self) -> bool {
+    pub(super) fn has_any_access(&self) -> bool {
         self.certificates.site_of_client(&self.client.key.certificate).is_some()
     }
 
     /// Publishes to a thing's subtopic, if the client subscribes to it. QoS 0 suffices, because the next connection is
     /// sent the outstanding deltas and job.
     pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), DisconnectReason> {
-        if !self.things.get(thing).is_some_and(|thing| thing.hears(heard)) {
+        if !self.things.get(thing).is_some_and(|thing| thing.is_subscribed_to(heard)) {
             return Ok(());
         }
         let payload = to_compact(body).into_bytes();
@@ -248,7 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 }
 
 /// The reason for closing the connection of a client that requests a thing it may not access.
-pub(super) fn not_its_own(thing: &TwinId) -> DisconnectReason {
+pub(super) fn unauthorized_thing(thing: &TwinId) -> DisconnectReason {
     DisconnectReason::Forbidden(format!("the client's certificate is not authorized for thing {thing}"))
 }
 
@@ -278,15 +278,15 @@ mod tests {
     /// A test node's knowledge of a certificate.
     struct Node {
         /// The certificate may access every thing.
-        touches: AtomicBool,
-        /// The value of `touches` once all earlier commits have arrived; `None` if the node cannot confirm that it is
-        /// up to date.
+        has_access: AtomicBool,
+        /// The value of `has_access` once all earlier commits have arrived; `None` if the node cannot confirm that it
+        /// is up to date.
         committed: Option<bool>,
     }
 
     impl Node {
-        fn knowing(touches: bool, committed: Option<bool>) -> Arc<Self> {
-            Arc::new(Self { touches: AtomicBool::new(touches), committed })
+        fn knowing(has_access: bool, committed: Option<bool>) -> Arc<Self> {
+            Arc::new(Self { has_access: AtomicBool::new(has_access), committed })
         }
     }
 
@@ -297,8 +297,8 @@ mod tests {
 
         fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
             let proven = match self.committed {
-                Some(touches) => {
-                    self.touches.store(touches, Ordering::Relaxed);
+                Some(has_access) => {
+                    self.has_access.store(has_access, Ordering::Relaxed);
                     Ok(())
                 }
                 None => Err(unavailable()),
@@ -325,7 +325,7 @@ mod tests {
         }
 
         fn may_access_thing(&self, _: &[u8; 32], _: &TwinId) -> bool {
-            self.touches.load(Ordering::Relaxed)
+            self.has_access.load(Ordering::Relaxed)
         }
     }
 
@@ -363,8 +363,8 @@ mod tests {
         let mut wire = PacketStream::new(stream);
         wire.signed_in();
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
-        let (room, peer) = (Arc::new(Semaphore::new(0)), ([10, 0, 0, 1], 1).into());
-        let site = Arc::new(SiteGateway::new(gateway, OutboxId([7; 16]), room.clone()));
+        let (budget, peer) = (Arc::new(Semaphore::new(0)), ([10, 0, 0, 1], 1).into());
+        let site = Arc::new(SiteGateway::new(gateway, OutboxId([7; 16]), budget.clone()));
         let key = ClientKey { certificate: [7; 32], id: "app".into() };
         let (link, _) = site.enter_client(&key, peer).unwrap();
         let session = AwsClientSession {
@@ -373,24 +373,24 @@ mod tests {
             certificates: node.clone(),
             nodes: node,
             clock: Arc::new(ManualClock::new(WallTime::new(0))),
-            room,
+            budget,
             client: AwsClient {
                 key,
                 site: SiteId::default_site(),
                 silence_max: Duration::from_secs(60),
                 clean: true,
-                may_be_kept: false,
+                can_persist: false,
             },
             site,
             link,
             attachment: None,
             attach_at: Instant::now(),
-            heard: Instant::now(),
+            last_packet_at: Instant::now(),
             things: HashMap::new(),
             own_topics: OwnTopics::default(),
             changes: Arc::default(),
             has_refused_topic: false,
-            keeping: SessionPersistence::new(Arc::new(NoSessions)),
+            persistence: SessionPersistence::new(Arc::new(NoSessions)),
         };
         let topic = "$aws/things/lamp/shadow/update";
         let body = [&[0, topic.len() as u8], topic.as_bytes(), &[0, 9], br#"{"state":{"desired":{"a":1}}}"#].concat();

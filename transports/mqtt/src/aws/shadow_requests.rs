@@ -17,7 +17,7 @@ use super::notifications::OwnUpdate;
 use super::problem::ShadowError;
 use super::publish::Response;
 use super::request::{self, ShadowUpdate};
-use super::session::{AwsClientSession, not_its_own, unreadable};
+use super::session::{AwsClientSession, unauthorized_thing, unreadable};
 use super::topic::{ShadowRequestKind, is_shadow_name};
 use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
@@ -161,7 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let command = command.by(Arc::new(Author { client, certificate, ..Author::default() }));
         // Retry only a write that was certainly not committed. Repeating one could undo another client's later change.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
-        match self.asking(thing).ask_while(command, bytes, is_busy).await? {
+        match self.command_sender(thing).ask_while(command, bytes, is_busy).await? {
             Ok(CommandAnswer::BothChanged { view, before }) => {
                 Ok(Ok(ShadowChange { version: view.state_version().map_err(unreadable)?, view, before }))
             }
@@ -171,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                 Err(DisconnectReason::NotTaken(refusal))
             }
             // The twin was deleted and recreated in another site since the access check.
-            Err(Refusal::OtherSite { .. }) => Err(not_its_own(thing)),
+            Err(Refusal::OtherSite { .. }) => Err(unauthorized_thing(thing)),
             Err(refusal) => Ok(Err(refusal)),
         }
     }

@@ -26,15 +26,15 @@ pub(crate) struct SubscribedThing {
 /// A thing's state as a client was last sent it, with its share of the memory budget.
 pub(crate) struct LastSentShadow {
     pub(crate) view: TwinView,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl LastSentShadow {
     /// Returns `None` if the memory budget is exhausted.
-    pub(crate) fn new(view: &TwinView, room: &Arc<Semaphore>) -> Option<Self> {
+    pub(crate) fn new(view: &TwinView, budget: &Arc<Semaphore>) -> Option<Self> {
         let bytes = view.packed().len() as u32;
-        let room = room.clone().try_acquire_many_owned(bytes).ok()?;
-        Some(Self { view: view.detached(), _room: room })
+        let budget = budget.clone().try_acquire_many_owned(bytes).ok()?;
+        Some(Self { view: view.detached(), _permit: budget })
     }
 }
 
@@ -52,16 +52,16 @@ impl SubscribedThing {
         self.filters.iter().map(|filter| &**filter)
     }
 
-    pub(crate) fn is_heard(&self) -> bool {
+    pub(crate) fn has_filters(&self) -> bool {
         !self.filters.is_empty()
     }
 
-    pub(crate) fn hears(&self, heard: &str) -> bool {
-        self.filters.iter().any(|filter| topic::matches(filter, heard))
+    pub(crate) fn is_subscribed_to(&self, subtopic: &str) -> bool {
+        self.filters.iter().any(|filter| topic::matches(filter, subtopic))
     }
 
     /// Whether the client subscribes to changes by other writers.
-    pub(crate) fn hears_changes(&self) -> bool {
+    pub(crate) fn subscribes_to_changes(&self) -> bool {
         self.filters().any(topic::follows_changes)
     }
 }
@@ -77,7 +77,7 @@ pub(crate) struct ChangedThings {
 #[derive(Default)]
 struct ChangedThingsState {
     things: BTreeSet<TwinId>,
-    last_told: Option<TwinId>,
+    last_taken: Option<TwinId>,
 }
 
 impl TwinWatcher for ChangedThings {
@@ -90,12 +90,12 @@ impl TwinWatcher for ChangedThings {
 impl ChangedThings {
     pub(crate) fn next(&self) -> Option<TwinId> {
         let mut noted = self.noted.lock();
-        let behind = noted.last_told.take().and_then(|last| {
+        let behind = noted.last_taken.take().and_then(|last| {
             noted.things.range::<TwinId, _>((Bound::Excluded(&last), Bound::Unbounded)).next().cloned()
         });
         let thing = behind.or_else(|| noted.things.first().cloned())?;
         noted.things.remove(&thing);
-        noted.last_told = Some(thing.clone());
+        noted.last_taken = Some(thing.clone());
         Some(thing)
     }
 

@@ -94,21 +94,21 @@ impl UpgradeRefusal {
 /// Reads enough of the first request to classify the connection, and performs the WebSocket handshake if it requests
 /// one.
 pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io::Result<SniffedConnection<S>> {
-    let mut came = BytesMut::with_capacity(READ_BYTES);
+    let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let opening = loop {
-        if came.first() == Some(&CONNECT) {
-            return Ok(SniffedConnection::Bare(ReadAhead::new(came, stream)));
+        if buffer.first() == Some(&CONNECT) {
+            return Ok(SniffedConnection::Bare(ReadAhead::new(buffer, stream)));
         }
-        if !may_open(&came) {
-            return Ok(SniffedConnection::Http(ReadAhead::new(came, stream)));
+        if !may_open(&buffer) {
+            return Ok(SniffedConnection::Http(ReadAhead::new(buffer, stream)));
         }
-        match read_head(&came) {
+        match read_head(&buffer) {
             Ok(Some(opening)) => break Ok(opening),
-            Ok(None) if came.len() < HTTP_HEAD_BYTES_MAX => {}
+            Ok(None) if buffer.len() < HTTP_HEAD_BYTES_MAX => {}
             Ok(None) => break Err(UpgradeRefusal::Head),
             Err(refused) => break Err(refused),
         }
-        if stream.read_buf(&mut came).await? == 0 {
+        if stream.read_buf(&mut buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     };
@@ -116,8 +116,8 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
         Ok(UpgradeHandshake { head_bytes, answer }) => {
             stream.write_all(answer.as_bytes()).await?;
             stream.flush().await?;
-            came.advance(head_bytes);
-            Ok(SniffedConnection::Mqtt(WebSocket::new(stream, came)))
+            buffer.advance(head_bytes);
+            Ok(SniffedConnection::Mqtt(WebSocket::new(stream, buffer)))
         }
         Err(refused) => {
             stream.write_all(refused.answer().as_bytes()).await?;
@@ -128,10 +128,10 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
 }
 
 /// Whether these bytes can be the start of a request that [`read_head`] handles.
-fn may_open(came: &[u8]) -> bool {
+fn may_open(buffer: &[u8]) -> bool {
     BEGINNINGS.iter().any(|beginning| {
-        let both = came.len().min(beginning.len());
-        came[..both] == beginning[..both] && matches!(came.get(beginning.len()), None | Some(b'?' | b' '))
+        let both = buffer.len().min(beginning.len());
+        buffer[..both] == beginning[..both] && matches!(buffer.get(beginning.len()), None | Some(b'?' | b' '))
     })
 }
 
@@ -142,10 +142,12 @@ struct UpgradeHandshake {
 }
 
 /// Parses an upgrade request and builds the response. Returns `None` if the request's head is incomplete.
-fn read_head(came: &[u8]) -> Result<Option<UpgradeHandshake>, UpgradeRefusal> {
+fn read_head(buffer: &[u8]) -> Result<Option<UpgradeHandshake>, UpgradeRefusal> {
     let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
     let mut request = Request::new(&mut headers);
-    let Status::Complete(head_bytes) = request.parse(came).map_err(|_| UpgradeRefusal::Head)? else { return Ok(None) };
+    let Status::Complete(head_bytes) = request.parse(buffer).map_err(|_| UpgradeRefusal::Head)? else {
+        return Ok(None);
+    };
     let (path, query) =
         request.path.unwrap_or_default().split_once('?').unwrap_or((request.path.unwrap_or_default(), ""));
     if path == AWS {
@@ -199,12 +201,12 @@ mod tests {
             client
         };
         let (mut client, opened) = tokio::join!(says, open(stream));
-        let mut heard = vec![0; 4096];
+        let mut response = vec![0; 4096];
         let bytes = match opened {
             Ok(SniffedConnection::Http(_)) => 0,
-            _ => client.read(&mut heard).await.unwrap(),
+            _ => client.read(&mut response).await.unwrap(),
         };
-        (String::from_utf8(heard[..bytes].to_vec()).unwrap(), opened.unwrap())
+        (String::from_utf8(response[..bytes].to_vec()).unwrap(), opened.unwrap())
     }
 
     #[tokio::test]
@@ -212,15 +214,15 @@ mod tests {
         for path in ["/$iothub/websocket", "/$iothub/websocket?iothub-no-client-cert=true", "/%24iothub/websocket?x"] {
             for protocol in ["mqtt", "MQTT", "amqp, mqtt"] {
                 let headers = format!("{KEY}Sec-Websocket-Version: 13\r\nSec-Websocket-Protocol: {protocol}\r\n");
-                let (heard, opened) = opened(&request(path, &headers), 50).await;
-                assert!(matches!(opened, SniffedConnection::Mqtt(_)), "{heard}");
+                let (response, opened) = opened(&request(path, &headers), 50).await;
+                assert!(matches!(opened, SniffedConnection::Mqtt(_)), "{response}");
                 assert!(
-                    heard.starts_with("HTTP/1.1 101 ") && heard.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),
-                    "{heard}"
+                    response.starts_with("HTTP/1.1 101 ") && response.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),
+                    "{response}"
                 );
                 assert!(
-                    heard.contains(if protocol == "MQTT" { "Protocol: MQTT\r" } else { "Protocol: mqtt\r" }),
-                    "{heard}"
+                    response.contains(if protocol == "MQTT" { "Protocol: MQTT\r" } else { "Protocol: mqtt\r" }),
+                    "{response}"
                 );
             }
         }
@@ -233,9 +235,9 @@ mod tests {
                 let request = request(path, "");
                 let (_, opened) = opened(&request, piece_bytes).await;
                 let SniffedConnection::Http(mut stream) = opened else { panic!("{path}") };
-                let mut said = String::new();
-                stream.read_to_string(&mut said).await.unwrap();
-                assert_eq!(said, request);
+                let mut received = String::new();
+                stream.read_to_string(&mut received).await.unwrap();
+                assert_eq!(received, request);
             }
         }
     }
@@ -255,8 +257,8 @@ mod tests {
             (AZURE, &many, 400, "headers"),
             (AZURE, &long, 400, "bytes"),
         ] {
-            let (heard, opened) = opened(&request(path, headers), 100_000).await;
-            assert!(heard.starts_with(&format!("HTTP/1.1 {status} ")) && heard.contains(why), "{heard}");
+            let (response, opened) = opened(&request(path, headers), 100_000).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(why), "{response}");
             assert!(matches!(opened, SniffedConnection::Refused(refused) if refused.contains(why)));
         }
     }

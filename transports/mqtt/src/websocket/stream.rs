@@ -151,12 +151,12 @@ mod tests {
             .write_all(&[frame(0x89, b"?"), frame(0x82, b"late"), frame(0x88, &[3, 232, b'x'])].concat())
             .await
             .unwrap();
-        let mut said = String::new();
-        socket.read_to_string(&mut said).await.unwrap();
-        assert_eq!(said, "early late");
-        let mut heard = [0; 7];
-        client.read_exact(&mut heard).await.unwrap();
-        assert_eq!(heard, [0x8A, 1, b'?', 0x88, 2, 3, 232]);
+        let mut received = String::new();
+        socket.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "early late");
+        let mut written = [0; 7];
+        client.read_exact(&mut written).await.unwrap();
+        assert_eq!(written, [0x8A, 1, b'?', 0x88, 2, 3, 232]);
         assert!(socket.write(b"more").await.is_err(), "nothing may come behind a close");
     }
 
@@ -168,10 +168,10 @@ mod tests {
         socket.write_all(&packet).await.unwrap();
         socket.shutdown().await.unwrap();
         drop(socket);
-        let mut heard = Vec::new();
-        client.read_to_end(&mut heard).await.unwrap();
+        let mut written = Vec::new();
+        client.read_to_end(&mut written).await.unwrap();
         let first = [&[0x82, 126, 64, 0], &packet[3..]].concat();
-        assert_eq!(heard, [&first, &[0x82, 3, 5, 5, 5, 0x88, 2, 3, 232][..]].concat());
+        assert_eq!(written, [&first, &[0x82, 3, 5, 5, 5, 0x88, 2, 3, 232][..]].concat());
     }
 
     #[tokio::test]

@@ -13,8 +13,8 @@ fn versions(node: &Node, lamp: &Certificate, app: &Certificate) -> [u64; 3] {
     let mut device = Client::connect_as(node, lamp);
     assert_eq!(device.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", true), [0, 0]);
     device.publish("$iothub/twin/GET/?$rid=1", " ");
-    let twin = device.hear().1;
-    let shadow = asked(&mut client(node, app), "get", &json!({}));
+    let twin = device.receive_publish().1;
+    let shadow = shadow_request(&mut client(node, app), "get", &json!({}));
     [&twin["desired"]["$version"], &twin["reported"]["$version"], &shadow["version"]].map(|at| at.as_u64().unwrap())
 }
 
@@ -29,9 +29,9 @@ fn client(node: &Node, app: &Certificate) -> Client {
     client
 }
 
-fn asked(client: &mut Client, request: &str, body: &Value) -> Value {
+fn shadow_request(client: &mut Client, request: &str, body: &Value) -> Value {
     client.publish(&format!("$aws/things/lamp-7/shadow/{request}"), &body.to_string());
-    client.hear().1
+    client.receive_publish().1
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn versions_after_a_restore_are_higher_and_fit_in_32_bits() {
     back_up(&node.twind, file.path());
     for price in 2..10 {
         let reported = json!({ "state": { "desired": { "price": price }, "reported": { "price": price } } });
-        asked(&mut client(&node, &app), "update", &reported);
+        shadow_request(&mut client(&node, &app), "update", &reported);
     }
     let lost = versions(&node, &lamp, &app);
     node.twind.kill();
@@ -59,12 +59,12 @@ fn versions_after_a_restore_are_higher_and_fit_in_32_bits() {
     // A version that was read after the restore is valid as a precondition, and one from before is not.
     let mut client = client(&node, &app);
     let update = |version: u64| json!({ "state": { "reported": { "on": version } }, "version": version });
-    assert_eq!(asked(&mut client, "update", &update(lost[2]))["code"], 409);
-    assert_eq!(asked(&mut client, "update", &update(after[2]))["version"], after[2] + 1);
+    assert_eq!(shadow_request(&mut client, "update", &update(lost[2]))["code"], 409);
+    assert_eq!(shadow_request(&mut client, "update", &update(after[2]))["version"], after[2] + 1);
     let mut device = Client::connect_as(&node, &lamp);
     assert_eq!(device.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", true), [0, 0]);
     device.subscribe("$iothub/twin/PATCH/properties/desired/#");
-    let (topic, patch, _) = device.hear();
+    let (topic, patch, _) = device.receive_publish();
     assert_eq!((&patch["price"], &patch["$version"]), (&json!(1), &json!(after[0])));
     assert!(topic.ends_with(&format!("$version={}", after[0])), "{topic}");
 }

@@ -71,9 +71,9 @@ fn shadow_is_updated_read_and_deleted_and_its_version_keeps_rising() {
 }
 
 /// Waits for the next event of kind `what` that has `value` at the JSON pointer `at`.
-fn hears(client: &mut Device, what: &str, at: &str, value: &Value) -> Value {
+fn event_with_value(client: &mut Device, what: &str, at: &str, value: &Value) -> Value {
     loop {
-        let heard = client.hears(what);
+        let heard = client.next_event(what);
         if heard.pointer(at) == Some(value) {
             return heard;
         }
@@ -82,39 +82,39 @@ fn hears(client: &mut Device, what: &str, at: &str, value: &Value) -> Value {
 
 #[test]
 fn client_is_notified_of_changes_by_any_writer_across_a_restart() {
-    hears_of_changes(3);
+    check_change_notifications(3);
 }
 
 #[test]
 fn mqtt_5_client_is_notified_of_changes_across_a_restart() {
-    hears_of_changes(5);
+    check_change_notifications(5);
 }
 
-fn hears_of_changes(version: u8) {
+fn check_change_notifications(version: u8) {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let Some(mut client) = connected_by(version, &node, "lamp", &certificate) else { return };
     client.do_(json!(["listen", "lamp-8"]));
     // Change the shadow through the REST API, and then through another AWS client.
     node.desire("lamp-8", json!({ "price": 3 }));
-    let delta = hears(&mut client, "delta", "/state", &json!({ "price": 3 }));
+    let delta = event_with_value(&mut client, "delta", "/state", &json!({ "price": 3 }));
     assert!(delta["version"].is_u64() && delta["metadata"]["price"]["timestamp"].is_u64(), "{delta}");
-    let updated = hears(&mut client, "updated", "/current/state/desired", &json!({ "price": 3 }));
+    let updated = event_with_value(&mut client, "updated", "/current/state/desired", &json!({ "price": 3 }));
     assert_eq!(updated["previous"]["state"].get("desired"), None, "{updated}");
     let mut app = connected(&node, "app", &certificate).unwrap();
     app.do_(json!(["update", "lamp-8", { "desired": { "price": 4 } }]));
-    hears(&mut client, "delta", "/state", &json!({ "price": 4 }));
+    event_with_value(&mut client, "delta", "/state", &json!({ "price": 4 }));
     client.do_(json!(["update", "lamp-8", { "reported": { "price": 4 } }]));
     assert_eq!(node.twin("lamp-8")["convergence"]["/price"]["state"], "applied");
-    let current = hears(&mut client, "updated", "/current/state/reported", &json!({ "price": 4 }));
+    let current = event_with_value(&mut client, "updated", "/current/state/reported", &json!({ "price": 4 }));
     assert_eq!(current["previous"]["state"]["desired"], json!({ "price": 4 }));
     drop(app);
     let node = node.kill_and_start();
     // The first change may precede the client's reconnect, and the second follows it.
     node.desire("lamp-8", json!({ "price": 5 }));
-    hears(&mut client, "delta", "/state", &json!({ "price": 5 }));
+    event_with_value(&mut client, "delta", "/state", &json!({ "price": 5 }));
     node.desire("lamp-8", json!({ "price": 6 }));
-    hears(&mut client, "delta", "/state", &json!({ "price": 6 }));
+    event_with_value(&mut client, "delta", "/state", &json!({ "price": 6 }));
 }
 
 #[test]
@@ -127,10 +127,10 @@ fn azure_device_and_aws_client_share_a_twin() {
     device.do_(json!(["listen"]));
     app.do_(json!(["listen", "lamp-8"]));
     app.do_(json!(["update", "lamp-8", { "desired": { "price": 3 } }]));
-    while device.hears("desired")["price"] != 3 {}
-    hears(&mut app, "delta", "/state", &json!({ "price": 3 }));
+    while device.next_event("desired")["price"] != 3 {}
+    event_with_value(&mut app, "delta", "/state", &json!({ "price": 3 }));
     device.do_(json!(["patch", { "price": 3 }]));
-    hears(&mut app, "updated", "/current/state/reported", &json!({ "price": 3 }));
+    event_with_value(&mut app, "updated", "/current/state/reported", &json!({ "price": 3 }));
     assert_eq!(app.do_(json!(["get", "lamp-8"]))["state"].get("delta"), None);
 }
 
@@ -152,11 +152,11 @@ async fn gateway_and_aws_client_share_a_twin() {
     assert_eq!(client.sign_in("", "", true), [0, 0]);
     assert_eq!(client.subscribe(&topic("shelf", "update/accepted")), 1);
     client.publish(&topic("shelf", "update"), r#"{"state":{"desired":{"price":3}}}"#);
-    assert_eq!(client.hear().1["state"], json!({ "desired": { "price": 3 } }));
+    assert_eq!(client.receive_publish().1["state"], json!({ "desired": { "price": 3 } }));
     let heard = tokio::time::timeout(Duration::from_secs(120), gateway.desired().recv()).await.unwrap().unwrap();
     assert_eq!(heard.twin, shelf);
     gateway.report(&shelf, &json!({ "n": 2 })).await.unwrap().acked().await.unwrap();
-    assert_eq!(client.hear().1["state"], json!({ "reported": { "n": 2 } }));
+    assert_eq!(client.receive_publish().1["state"], json!({ "reported": { "n": 2 } }));
     gateway.shutdown().await;
 }
 
@@ -207,8 +207,8 @@ fn certificate_accesses_only_its_things_until_revoked_or_they_are_deleted() {
         assert_eq!(client.subscribe(&filter), granted, "{filter}");
     }
     client.publish(&topic("lamp-8", "get"), "{");
-    assert_eq!(client.hear().1["code"], 400);
-    client.publish_unanswered(&topic("lamp-9", "update"), r#"{"state":{"desired":{"x":1}}}"#);
+    assert_eq!(client.receive_publish().1["code"], 400);
+    client.publish_qos0(&topic("lamp-9", "update"), r#"{"state":{"desired":{"x":1}}}"#);
     assert_eq!(client.read(), None, "another's thing ends the connection");
     assert_eq!(node.twin("lamp-9")["properties"]["desired"].get("x"), None);
     // A certificate for all things of the site has access until it is revoked.
@@ -217,11 +217,11 @@ fn certificate_accesses_only_its_things_until_revoked_or_they_are_deleted() {
     for thing in ["lamp-8", "lamp-9"] {
         assert_eq!(client.subscribe(&topic(thing, "update/accepted")), 1);
         client.publish(&topic(thing, "update"), r#"{"state":{"reported":{"x":1}}}"#);
-        assert_eq!(client.hear().1["state"], json!({ "reported": { "x": 1 } }));
+        assert_eq!(client.receive_publish().1["state"], json!({ "reported": { "x": 1 } }));
     }
     let revoke = || node.twind.request("DELETE", &format!("sites/default/aws-certificates/{sha256}"), None).0;
     assert_eq!((revoke(), revoke()), (204, 404));
-    client.publish_unanswered(&topic("lamp-8", "get"), "");
+    client.publish_qos0(&topic("lamp-8", "get"), "");
     assert_eq!(client.read(), None);
     assert_eq!(sign_in(&app).0, [0, 5]);
     assert_eq!(Client::connect(&node).sign_in("?SDK=test", "", true), [0, 5], "without a certificate");
@@ -240,7 +240,7 @@ fn update_creates_the_thing_only_with_open_enrolment() {
     client.subscribe(&topic("new", "update/+"));
     let update = r#"{"state":{"reported":{"on":true}}}"#;
     client.publish(&topic("new", "update"), update);
-    let (heard, refused, _) = client.hear();
+    let (heard, refused, _) = client.receive_publish();
     assert_eq!((heard, &refused["code"]), (topic("new", "update/rejected"), &json!(403)), "{refused}");
     assert_eq!(node.twind.request("GET", "twins/new", None).0, 404);
     assert_eq!(node.twind.request("PUT", "sites/default", Some(json!({ "enrolment": "open" }))).0, 200);
@@ -250,19 +250,19 @@ fn update_creates_the_thing_only_with_open_enrolment() {
         [(&*large, 413), (r#"{"state":{"desired":{"a b":1}}}"#, 400), (r#"{"state":{},"version":7}"#, 409)]
     {
         client.publish(&topic("new", "update"), bad);
-        assert_eq!(client.hear().1["code"], code);
+        assert_eq!(client.receive_publish().1["code"], code);
         assert_eq!(node.twind.request("GET", "twins/new", None).0, 404);
     }
     client.publish(&topic("new", "update"), update);
     let state = json!({ "reported": { "on": true } });
-    let (heard, documents, _) = client.hear();
+    let (heard, documents, _) = client.receive_publish();
     assert_eq!((heard, &documents["current"]["state"]), (topic("new", "update/documents"), &state), "{documents}");
-    let (heard, accepted, _) = client.hear();
+    let (heard, accepted, _) = client.receive_publish();
     assert_eq!((heard, &accepted["state"]), (topic("new", "update/accepted"), &state));
     assert_eq!((&node.reported("new")["on"], &node.twin("new")["site"]), (&json!(true), &json!("default")));
     // The history names the client as the author of its desired changes, and omits its reports.
     client.publish(&topic("new", "update"), r#"{"state":{"desired":{"on":false}}}"#);
-    client.hear();
+    client.receive_publish();
     let history = node.twind.request("GET", "twins/new/history", None).1["history"].clone();
     let [entry] = &history.as_array().unwrap()[..] else { panic!("{history}") };
     assert_eq!(entry["desired"]["patch"], json!({ "on": false }));
@@ -280,14 +280,14 @@ fn shadow_works_despite_a_will_and_publishes_to_unsupported_topics() {
     {
         client.publish(elsewhere, "{}");
     }
-    client.publish_unanswered("dt/lamp-8/temperature", "{}");
+    client.publish_qos0("dt/lamp-8/temperature", "{}");
     // The retain flag is set (0x33), and is ignored.
     let own = topic("lamp-8", "update");
     let update = [&[0, 32][..], own.as_bytes(), &[0, 9], br#"{"state":{"reported":{"on":1}}}"#].concat();
     client.send(0x33, &update);
     assert_eq!(client.read(), Some((0x40, vec![0, 9])));
-    assert_eq!(client.hear().1["state"], json!({ "reported": { "on": 1 } }));
-    node.is_told("MQTT file streams are not supported");
+    assert_eq!(client.receive_publish().1["state"], json!({ "reported": { "on": 1 } }));
+    node.wait_for_audit("MQTT file streams are not supported");
     let refused = node.twind.metric(r#"twinmesh_security_events_total{event="messages-refused"}"#);
     assert_eq!(refused, 1, "once for a connection, or what else is refused would not be seen");
 }
@@ -320,7 +320,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
     for topic in ["dt/ambiguous", "$aws/things/lamp-8/defender/metrics/json"] {
         assert_eq!(publish5(&mut clients[0], topic, "{}").0, PubackReasonCode::NotAuthorized, "{topic}");
     }
-    node.is_told("dt/ambiguous");
+    node.wait_for_audit("dt/ambiguous");
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn duplicate_client_id_is_audited_even_from_one_address() {
     assert_eq!(conflicts(), 0, "one that lost its network comes again so");
     let _third = sign_in();
     assert_eq!(conflicts(), 1);
-    node.is_told("credential-conflict");
+    node.wait_for_audit("credential-conflict");
     drop(second);
 }
 
@@ -354,7 +354,7 @@ fn client_is_notified_of_its_own_no_op_update() {
     let mut version = 0;
     for previous in [json!({}), state.clone()] {
         client.publish(&topic("lamp-8", "update"), &json!({ "state": state }).to_string());
-        let (documents, accepted) = (client.hear(), client.hear());
+        let (documents, accepted) = (client.receive_publish(), client.receive_publish());
         assert_eq!(
             (documents.0, accepted.0),
             (topic("lamp-8", "update/documents"), topic("lamp-8", "update/accepted"))
@@ -380,7 +380,7 @@ fn subscriber_is_notified_when_another_client_deletes_the_shadow() {
     };
     let (mut one, mut other) = (sign_in("one"), sign_in("other"));
     one.publish(&topic("lamp-8", "delete"), r#"{"clientToken":"t"}"#);
-    let (own, heard) = (one.hear(), other.hear());
+    let (own, heard) = (one.receive_publish(), other.receive_publish());
     assert_eq!((&own.0, &own.1["clientToken"]), (&heard.0, &json!("t")));
     assert_eq!((&heard.1["version"], heard.1.get("clientToken")), (&own.1["version"], None));
     // The deletion is notified only once: a second notification would arrive before these PUBACKs.
@@ -432,7 +432,7 @@ fn client_is_disconnected_when_its_last_thing_is_deleted() {
     let delete = |thing: &str| assert_eq!(node.twind.request("DELETE", &format!("twins/{thing}"), None).0, 204);
     delete("lamp-8");
     node.desire("lamp-9", json!({ "price": 3 }));
-    assert_eq!(client.hear().1["state"], json!({ "price": 3 }));
+    assert_eq!(client.receive_publish().1["state"], json!({ "price": 3 }));
     delete("lamp-9");
     assert_eq!(client.read(), None);
 }

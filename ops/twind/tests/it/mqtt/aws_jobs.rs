@@ -23,7 +23,7 @@ fn signed_in(node: &Node, certificate: &Certificate, clean: bool) -> Client {
 
 /// Returns the next message's subtopic and body.
 fn receive(client: &mut Client) -> (String, Value) {
-    let (topic, body, _) = client.hear();
+    let (topic, body, _) = client.receive_publish();
     (topic.strip_prefix("$aws/things/lamp-8/").unwrap().to_owned(), body)
 }
 
@@ -44,7 +44,7 @@ fn the_sdk_keeps_named_shadows_apart_from_the_classic_one() {
     device.do_(json!(["update", "lamp-8", { "reported": { "door": "open" } }]));
     device.do_(json!(["listen_named", "lamp-8", "config"]));
     node.desire("lamp-8", json!({ "aws:shadows": { "config": { "setpoint": 3 } } }));
-    assert_eq!(device.hears("delta")["state"], json!({ "setpoint": 3 }));
+    assert_eq!(device.next_event("delta")["state"], json!({ "setpoint": 3 }));
     device.do_(json!(["update_named", "lamp-8", "config", { "reported": { "setpoint": 3 } }]));
     assert_eq!(node.twin("lamp-8")["convergence"]["/aws:shadows/config/setpoint"]["state"], "applied");
     let classic = device.do_(json!(["get", "lamp-8"]));
@@ -171,7 +171,7 @@ fn the_sdk_runs_a_job_through_a_reboot_and_a_failover_and_a_failure_halts_the_wa
     let started = twinctl(dir.path(), &active.twind, &start);
     assert_eq!(answer(&active.twind, "GET", "changes/fw-2", None).0, 200, "{started}");
 
-    let offered = first.hears("next_job");
+    let offered = first.next_event("next_job");
     assert_eq!(offered["execution"]["job_document"], json!({ "firmware.url": "https://example.com/2.bin" }));
     assert_eq!(first.do_(json!(["start_next", "a"]))["execution"]["status"], "IN_PROGRESS");
     first.do_(json!(["update_job", "a", "fw-2", "IN_PROGRESS", { "step": "rebooting" }, 2]));
@@ -189,7 +189,7 @@ fn the_sdk_runs_a_job_through_a_reboot_and_a_failover_and_a_failure_halts_the_wa
     first.do_(json!(["update_job", "a", "fw-2", "SUCCEEDED", null, 3]));
     assert_eq!(first.do_(json!(["pending_jobs", "a"]))["in_progress_jobs"], json!([]));
 
-    assert_eq!(second.hears("next_job")["execution"]["job_id"], "fw-2");
+    assert_eq!(second.next_event("next_job")["execution"]["job_id"], "fw-2");
     second.do_(json!(["update_job", "b", "fw-2", "FAILED", { "reason": "bad signature" }, 1]));
     let change = || answer(&standby.twind, "GET", "changes/fw-2", None).1;
     let halted = wait_for("the change pauses", change, |change| {
@@ -218,12 +218,12 @@ fn the_method_publish_reaches_only_the_devices_own_matching_subscription() {
     };
     std::thread::scope(|scope| {
         let called = scope.spawn(|| call("lamp-8", "cmd/lamp-8/reboot"));
-        assert_eq!(device.hear(), ("cmd/lamp-8/reboot".to_owned(), json!({ "delay": 5 }), false));
+        assert_eq!(device.receive_publish(), ("cmd/lamp-8/reboot".to_owned(), json!({ "delay": 5 }), false));
         assert_eq!(called.join().unwrap()["status"], 200);
     });
     assert_eq!(call("lamp-8", "cmd/other")["status"], 404);
     assert_eq!(call("lamp-9", "$aws/things/lamp-9/jobs/notify-next")["status"], 400);
     device.publish("dt/lamp-8", "{}");
     assert_eq!(call("lamp-9", "marker")["status"], 202);
-    assert_eq!(neighbour.hear().0, "marker", "nothing of another client came first");
+    assert_eq!(neighbour.receive_publish().0, "marker", "nothing of another client came first");
 }

@@ -14,7 +14,7 @@ use super::client::{Client, Packet5};
 use super::standby::two;
 
 /// Connects with the client id `app`. Returns the CONNACK's session-present flag and the client.
-fn comes(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) {
+fn connect_app(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) {
     let mut client = Client::connect_as(node, certificate);
     let [present, refused] = client.sign_in_as("app", "", "", clean);
     assert_eq!(refused, 0);
@@ -22,8 +22,8 @@ fn comes(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) 
 }
 
 /// Asserts that the next message is this delta.
-fn hears(client: &mut Client, delta: &Value) {
-    let (heard, body, _) = client.hear();
+fn expect_delta(client: &mut Client, delta: &Value) {
+    let (heard, body, _) = client.receive_publish();
     assert_eq!((heard, &body["state"]), (topic("lamp-8", "update/delta"), delta));
 }
 
@@ -31,7 +31,7 @@ fn hears(client: &mut Client, delta: &Value) {
 fn subscriptions_are_resumed_after_reconnect_and_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let (is_resumed, mut client) = comes(&node, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&node, &certificate, false);
     assert!(!is_resumed);
     for heard in ["update/delta", "get/accepted", "get/rejected"] {
         assert_eq!(client.subscribe(&topic("lamp-8", heard)), 1);
@@ -39,23 +39,23 @@ fn subscriptions_are_resumed_after_reconnect_and_restart() {
     client.unsubscribe(&topic("lamp-8", "get/accepted"));
     drop(client);
     node.desire("lamp-8", json!({ "price": 3 }));
-    let (is_resumed, mut client) = comes(&node, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&node, &certificate, false);
     assert!(is_resumed);
-    hears(&mut client, &json!({ "price": 3 }));
+    expect_delta(&mut client, &json!({ "price": 3 }));
     // The session does not include the filter that was unsubscribed.
     client.publish(&topic("lamp-8", "get"), "");
     client.publish(&topic("lamp-8", "get"), "{");
-    assert_eq!(client.hear().0, topic("lamp-8", "get/rejected"));
+    assert_eq!(client.receive_publish().0, topic("lamp-8", "get/rejected"));
     let node = node.kill_and_start();
-    let (is_resumed, mut client) = comes(&node, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&node, &certificate, false);
     assert!(is_resumed);
-    hears(&mut client, &json!({ "price": 3 }));
+    expect_delta(&mut client, &json!({ "price": 3 }));
     node.desire("lamp-8", json!({ "price": 4 }));
-    hears(&mut client, &json!({ "price": 4 }));
+    expect_delta(&mut client, &json!({ "price": 4 }));
     // A clean session discards the stored session and stores none. Each client id has its own session.
-    assert!(!comes(&node, &certificate, true).0);
-    assert!(!comes(&node, &certificate, false).0);
-    assert!(comes(&node, &certificate, false).0, "one without subscriptions is one as well");
+    assert!(!connect_app(&node, &certificate, true).0);
+    assert!(!connect_app(&node, &certificate, false).0);
+    assert!(connect_app(&node, &certificate, false).0, "one without subscriptions is one as well");
     let other = Client::connect_as(&node, &certificate).sign_in_as("other", "", "", false);
     assert_eq!(other, [0, 0]);
 }
@@ -65,13 +65,13 @@ fn revoking_a_certificate_deletes_its_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let sha256 = node.grant_thing_access("lamp-8", &certificate, false);
-    let (_, mut client) = comes(&node, &certificate, false);
+    let (_, mut client) = connect_app(&node, &certificate, false);
     client.subscribe(&topic("lamp-8", "update/delta"));
     drop(client);
-    assert!(comes(&node, &certificate, false).0);
+    assert!(connect_app(&node, &certificate, false).0);
     assert_eq!(node.twind.request("DELETE", &format!("sites/default/aws-certificates/{sha256}"), None).0, 204);
     node.grant_thing_access("lamp-8", &certificate, false);
-    assert!(!comes(&node, &certificate, false).0);
+    assert!(!connect_app(&node, &certificate, false).0);
 }
 
 #[test]
@@ -84,11 +84,11 @@ fn deleting_a_site_deletes_its_sessions() {
         assert_eq!(node.twind.request("POST", "sites/s/aws-things", Some(thing)).0, 200);
     };
     begin();
-    assert!(!comes(&node, &certificate, false).0);
-    assert!(comes(&node, &certificate, false).0);
+    assert!(!connect_app(&node, &certificate, false).0);
+    assert!(connect_app(&node, &certificate, false).0);
     assert_eq!(node.twind.request("DELETE", "sites/s?cascade=true", None).0, 204);
     begin();
-    assert!(!comes(&node, &certificate, false).0);
+    assert!(!connect_app(&node, &certificate, false).0);
 }
 
 #[test]
@@ -96,20 +96,20 @@ fn session_is_not_resumed_if_a_subscription_is_no_longer_allowed() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.grant_thing_access("lamp-9", &certificate, false);
-    let (_, mut client) = comes(&node, &certificate, false);
+    let (_, mut client) = connect_app(&node, &certificate, false);
     for thing in ["lamp-8", "lamp-9"] {
         client.subscribe(&topic(thing, "update/delta"));
     }
     assert_eq!(node.twind.request("DELETE", "twins/lamp-9", None).0, 204);
     // Changes are handled in order, so the connection has seen the deletion.
     node.desire("lamp-8", json!({ "price": 2 }));
-    hears(&mut client, &json!({ "price": 2 }));
+    expect_delta(&mut client, &json!({ "price": 2 }));
     drop(client);
-    let (is_resumed, mut client) = comes(&node, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&node, &certificate, false);
     assert!(!is_resumed);
     node.desire("lamp-8", json!({ "price": 3 }));
     client.subscribe(&topic("lamp-8", "update/delta"));
-    hears(&mut client, &json!({ "price": 3 }));
+    expect_delta(&mut client, &json!({ "price": 3 }));
 }
 
 #[test]
@@ -118,23 +118,23 @@ fn session_is_resumed_after_a_leader_change() {
     let (first, second) = two(&dir);
     let certificate = Certificate::new(dir.path(), "lamp-8");
     first.grant_thing_access("lamp-8", &certificate, false);
-    let (_, mut client) = comes(&second, &certificate, false);
+    let (_, mut client) = connect_app(&second, &certificate, false);
     client.subscribe(&topic("lamp-8", "update/delta"));
     wait_for("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
     assert_eq!(client.read(), None, "the node that served it serves no longer");
     let again = || Client::connect_as(&first, &certificate).try_sign_in("app", "", "", false);
     assert_eq!(wait_for("it is served", again, |answer| matches!(answer, Some([_, 0]))), Some([1, 0]));
-    let (is_resumed, mut client) = comes(&second, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&second, &certificate, false);
     assert!(is_resumed);
     second.desire("lamp-8", json!({ "price": 3 }));
-    hears(&mut client, &json!({ "price": 3 }));
+    expect_delta(&mut client, &json!({ "price": 3 }));
 }
 
 #[test]
 fn mqtt_5_client_sets_its_session_expiry() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let comes = |clean_start, asked| {
+    let connect_app = |clean_start, asked| {
         let mut client = Client::connect_as(&node, &certificate);
         let mut connect = Connect::new("app".into(), 60);
         connect.clean_start = clean_start;
@@ -143,16 +143,16 @@ fn mqtt_5_client_sets_its_session_expiry() {
         let Some(Packet5::Connack(connack)) = client.read5() else { panic!("no CONNACK") };
         ((connack.session_present, connack.properties.session_expiry_interval), client)
     };
-    assert_eq!(comes(true, Some(3600)).0, (false, None), "as it asked");
-    assert_eq!(comes(false, Some(u32::MAX)).0, (true, Some(7 * 24 * 3600)), "as long as there is");
-    let (resumed, mut client) = comes(false, Some(60));
+    assert_eq!(connect_app(true, Some(3600)).0, (false, None), "as it asked");
+    assert_eq!(connect_app(false, Some(u32::MAX)).0, (true, Some(7 * 24 * 3600)), "as long as there is");
+    let (resumed, mut client) = connect_app(false, Some(60));
     assert_eq!(resumed, (true, None));
     let mut leaves = Disconnect::new(DisconnectReasonCode::NormalDisconnect);
     leaves.properties.session_expiry_interval = Some(0);
     client.send5(leaves);
     assert_eq!(client.read5(), None);
-    assert_eq!(comes(false, None).0, (false, None), "it said so as it left");
-    assert_eq!(comes(false, None).0, (false, None), "it did not ask for one");
+    assert_eq!(connect_app(false, None).0, (false, None), "it said so as it left");
+    assert_eq!(connect_app(false, None).0, (false, None), "it did not ask for one");
 }
 
 #[test]
@@ -160,16 +160,16 @@ fn aws_sdk_receives_deltas_on_a_resumed_session() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let Some(mut client) = connected(&node, "app", &certificate) else { return };
-    assert_eq!(client.hears("resumes"), false);
+    assert_eq!(client.next_event("resumes"), false);
     client.do_(json!(["listen", "lamp-8"]));
     let node = node.kill_and_start();
-    assert_eq!(client.hears("resumes"), true, "it does not subscribe again");
+    assert_eq!(client.next_event("resumes"), true, "it does not subscribe again");
     node.desire("lamp-8", json!({ "price": 3 }));
-    while client.hears("delta")["state"] != json!({ "price": 3 }) {}
+    while client.next_event("delta")["state"] != json!({ "price": 3 }) {}
     client.do_(json!(["update", "lamp-8", { "reported": { "price": 3 } }]));
     drop(client);
     let mut client = connected(&node, "app", &certificate).unwrap();
-    assert_eq!(client.hears("resumes"), true);
+    assert_eq!(client.next_event("resumes"), true);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn session_created_by_mosquitto_sub_is_resumed() {
     };
     assert!(ended.success());
     node.desire("lamp-8", json!({ "price": 3 }));
-    let (is_resumed, mut client) = comes(&node, &certificate, false);
+    let (is_resumed, mut client) = connect_app(&node, &certificate, false);
     assert!(is_resumed);
-    hears(&mut client, &json!({ "price": 3 }));
+    expect_delta(&mut client, &json!({ "price": 3 }));
 }

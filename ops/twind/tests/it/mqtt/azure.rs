@@ -45,7 +45,7 @@ fn device_with_a_wrong_key_or_without_a_twin_is_refused() {
     let (key, other) = (node.register("lamp-7"), node.register("lamp-8"));
     let Some(mut device) = Device::start(&node, "lamp-7", &other) else { return };
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
-    node.is_told("not signed with the device's key");
+    node.wait_for_audit("not signed with the device's key");
     assert_eq!(node.twind.request("DELETE", "twins/lamp-7", None).0, 204);
     let mut device = Device::start(&node, "lamp-7", &key).unwrap();
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
@@ -59,14 +59,14 @@ fn device_receives_desired_changes_across_reconnect_and_restart() {
     node.desire("lamp-7", json!({ "price": 3, "old": 1 }));
     let Some(mut device) = Device::start(&node, "lamp-7", &key) else { return };
     device.do_(json!(["listen"]));
-    assert_eq!(device.hears("desired")["price"], 3, "it was set before the device came");
+    assert_eq!(device.next_event("desired")["price"], 3, "it was set before the device came");
     node.desire("lamp-7", json!({ "price": 4 }));
-    while device.hears("desired")["price"] != 4 {}
+    while device.next_event("desired")["price"] != 4 {}
     device.do_(json!(["disconnect"]));
     node.desire("lamp-7", json!({ "price": 5, "old": null }));
     device.do_(json!(["connect"]));
     let missed = loop {
-        let heard = device.hears("desired");
+        let heard = device.next_event("desired");
         if heard["price"] == 5 {
             break heard;
         }
@@ -75,7 +75,7 @@ fn device_receives_desired_changes_across_reconnect_and_restart() {
     // The SDK subscribes only once, so the subscription must survive the restart.
     let node = node.kill_and_start();
     node.desire("lamp-7", json!({ "price": 6 }));
-    while device.hears("desired")["price"] != 6 {}
+    while device.next_event("desired")["price"] != 6 {}
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_token_is_renewed_by_one_reconnect_and_no_change_is_missed() {
     let key = node.register("lamp-7");
     let Some(mut device) = Device::start_renewing(&node, "lamp-7", &key, 130) else { return };
     device.do_(json!(["listen"]));
-    device.hears_at_last("connected", &json!(true));
+    device.wait_for_event("connected", &json!(true));
     // The SDK reconnects with a new token after ten seconds. Keep changing `desired` throughout.
     let is_renewed = AtomicBool::new(false);
     let last = std::thread::scope(|scope| {
@@ -99,12 +99,12 @@ fn a_token_is_renewed_by_one_reconnect_and_no_change_is_missed() {
             }
             number
         });
-        let changes = [device.hears("connected"), device.hears("connected")];
+        let changes = [device.next_event("connected"), device.next_event("connected")];
         is_renewed.store(true, Ordering::Relaxed);
         assert_eq!(changes, [false, true]);
         desiring.join().unwrap()
     });
-    while device.hears("desired")["number"] != last {}
+    while device.next_event("desired")["number"] != last {}
     device.do_(json!(["patch", { "number": last }]));
     assert_eq!(node.reported("lamp-7")["number"], last);
 }
@@ -138,8 +138,8 @@ fn a_device_answers_calls_and_its_messages_are_events() {
     assert_eq!((&payload["body"], &payload["properties"]), (&json!({ "t": 1 }), &json!({ "my name": "café" })));
     assert_eq!(payload["system"]["mid"], "m-1");
     let node = node.kill_and_start();
-    device.hears_at_last("connected", &json!(false));
-    device.hears_at_last("connected", &json!(true));
+    device.wait_for_event("connected", &json!(false));
+    device.wait_for_event("connected", &json!(true));
     assert_eq!(call(&node).0, 200, "it has subscribed to calls before the node was killed");
 }
 
@@ -150,10 +150,10 @@ fn second_connection_of_a_device_replaces_the_first() {
     let key = node.register("lamp-7");
     let Some(mut first) = Device::start(&node, "lamp-7", &key) else { return };
     first.do_(json!(["connect"]));
-    first.hears_at_last("connected", &json!(true));
+    first.wait_for_event("connected", &json!(true));
     let mut second = Device::start(&node, "lamp-7", &key).unwrap();
     second.do_(json!(["connect"]));
-    first.hears_at_last("connected", &json!(false));
+    first.wait_for_event("connected", &json!(false));
     // Stop the first device, which would keep reconnecting and displacing the second.
     drop(first);
     second.do_(json!(["patch", { "by": 2 }]));

@@ -25,7 +25,7 @@ fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {
 }
 
 /// Connects as Azure's SDK does, with a persistent session. The SDK does not subscribe again after a reconnect.
-fn comes(node: &Node, certificate: &Certificate) -> Client {
+fn connect_device(node: &Node, certificate: &Certificate) -> Client {
     let mut client = Client::connect_as(node, certificate);
     let signed_in = client.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", false);
     assert_eq!(signed_in[1], 0);
@@ -55,7 +55,7 @@ fn token_is_accepted_until_expiry_in_any_id_encoding() {
         assert_eq!(signs_in(resource, later), 0, "{resource}");
     }
     assert_eq!(signs_in("hub%2Fdevices%2Ffloor%3A2%3Dlamp%407", past), 5);
-    node.is_told("the token has expired");
+    node.wait_for_audit("the token has expired");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn any_will_is_accepted_and_a_telemetry_will_is_published() {
 
     let (mut events, mut lost) = (node.events(), Client::connect_as(&node, &certificate));
     let will = ("devices/lamp-7/messages/events/hall=north", "offline");
-    assert_eq!(lost.sign_in_leaving(will, "lamp-7", "hub/lamp-7/?api-version=2021-04-12", ""), [0, 0]);
+    assert_eq!(lost.sign_in_with_will_to(will, "lamp-7", "hub/lamp-7/?api-version=2021-04-12", ""), [0, 0]);
     drop(lost);
     let event = events.find(|event| event["name"] == "telemetry").unwrap();
     let properties = json!({ "hall": "north", "iothub-MessageType": "Will" });
@@ -87,7 +87,7 @@ fn device_may_use_only_the_topics_and_qos_of_iot_hub() {
         // Use a new node for each case, because the audit log merges a minute's refusals into one entry.
         let dir = tempfile::tempdir().unwrap();
         let (node, certificate) = node(&dir);
-        let mut lamp = comes(&node, &certificate);
+        let mut lamp = connect_device(&node, &certificate);
         for filter in ["$iothub/twin/res/#", DESIRED, CALLS, "devices/lamp-7/messages/devicebound/#"] {
             assert_eq!(lamp.subscribe_with(filter, 2), 1, "{filter}: with QoS 1 in place of 2");
         }
@@ -95,24 +95,24 @@ fn device_may_use_only_the_topics_and_qos_of_iot_hub() {
         let answer = lamp.read();
         let refused = Some((0x90, vec![0, 1, 128]));
         assert_eq!(answer, if first == 0x82 { refused } else { None }, "{told}");
-        node.is_told(told);
+        node.wait_for_audit(told);
     }
 }
 
 /// The next desired change, without its version.
 fn patch(client: &mut Client) -> Value {
-    let (topic, mut patch, _) = client.hear();
+    let (topic, mut patch, _) = client.receive_publish();
     let version = patch.as_object_mut().unwrap().remove("$version").unwrap();
     assert!(topic.starts_with("$iothub/twin/PATCH/properties/desired/") && version.is_u64(), "{topic} {version}");
     patch
 }
 
-fn is_delivered(node: &Node, at: &str) {
+fn wait_until_delivered(node: &Node, at: &str) {
     wait_for("it is delivered", || node.twin("lamp-7"), |twin| twin["convergence"][at]["state"] == "delivered");
 }
 
 /// Waits until the property is delivered with QoS 0, while the device pings.
-fn is_delivered_to(device: &mut Client, node: &Node, at: &str) {
+fn ping_until_delivered(device: &mut Client, node: &Node, at: &str) {
     let look = || {
         device.send(0xC0, &[]);
         assert_eq!(device.read().unwrap().0, 0xD0);
@@ -126,23 +126,23 @@ fn qos_0_change_is_resent_until_a_later_packet_confirms_it() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.desire("lamp-7", json!({ "a": 1, "b": 1 }));
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!(lamp.subscribe_with(DESIRED, 0), 0);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
     // A QoS 0 change is resent, because the connection may have died before it arrived.
     drop(lamp);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
-    is_delivered_to(&mut lamp, &node, "/a");
+    ping_until_delivered(&mut lamp, &node, "/a");
     drop(lamp);
     node.desire("lamp-7", json!({ "a": null, "b": null }));
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!(patch(&mut lamp), json!({ "a": null, "b": null }), "also where nothing is left");
     node.desire("lamp-7", json!({ "c": 1 }));
     assert_eq!(patch(&mut lamp), json!({ "c": 1 }));
-    is_delivered_to(&mut lamp, &node, "/c");
+    ping_until_delivered(&mut lamp, &node, "/c");
     drop(lamp);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     node.desire("lamp-7", json!({ "c": 2 }));
     assert_eq!(patch(&mut lamp), json!({ "c": 2 }), "it has heard all before");
 }
@@ -153,9 +153,9 @@ fn all(value: &Value) -> Value {
 }
 
 /// Connects a device, and has it receive 200 desired properties.
-fn hears_all(node: &Node, certificate: &Certificate) -> Client {
+fn connect_with_many_properties(node: &Node, certificate: &Certificate) -> Client {
     node.desire("lamp-7", all(&json!(1)));
-    let mut lamp = comes(node, certificate);
+    let mut lamp = connect_device(node, certificate);
     lamp.subscribe(DESIRED);
     assert_eq!(patch(&mut lamp), all(&json!(1)));
     lamp
@@ -165,7 +165,7 @@ fn hears_all(node: &Node, certificate: &Certificate) -> Client {
 fn connected_device_receives_every_removal_of_a_large_patch() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = hears_all(&node, &certificate);
+    let mut lamp = connect_with_many_properties(&node, &certificate);
     node.desire("lamp-7", all(&Value::Null));
     assert_eq!(patch(&mut lamp), all(&Value::Null));
     node.desire("lamp-7", all(&json!(2)));
@@ -186,7 +186,7 @@ fn connected_device_receives_the_removals_of_a_full_replacement() {
         (0..600).map(|number| (format!("{name}{number}"), value.clone())).collect::<Map<_, _>>()
     };
     node.desire("lamp-7", all("old", &json!(1)).into());
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     lamp.subscribe(DESIRED);
     assert_eq!(patch(&mut lamp), Value::Object(all("old", &json!(1))));
     let new = all("new", &json!(1));
@@ -200,24 +200,24 @@ fn connected_device_receives_the_removals_of_a_full_replacement() {
 fn plain_connection_does_not_affect_the_azure_session() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!((lamp.subscribe(DESIRED), lamp.subscribe(CALLS)), (1, 1));
     drop(lamp);
     // An operator inspects the device's desired state with a plain client.
     let mut looking = Client::connect_as(&node, &certificate);
     assert_eq!(looking.sign_in("lamp-7", "", true), [0, 0]);
     assert_eq!(looking.subscribe("twins/lamp-7/desired"), 1);
-    assert_eq!(looking.hear().1, json!({}));
+    assert_eq!(looking.receive_publish().1, json!({}));
     node.desire("lamp-7", json!({ "price": 3 }));
-    assert_eq!(looking.hear().1, json!({ "price": 3 }));
-    is_delivered(&node, "/price");
+    assert_eq!(looking.receive_publish().1, json!({ "price": 3 }));
+    wait_until_delivered(&node, "/price");
     drop(looking);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!(patch(&mut lamp), json!({ "price": 3 }));
     let call = || node.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({})));
     std::thread::scope(|scope| {
         let called = scope.spawn(call);
-        let (topic, ..) = lamp.hear();
+        let (topic, ..) = lamp.receive_publish();
         let request = topic.split_once("/?$rid=").unwrap().1;
         lamp.publish(&format!("$iothub/methods/res/200/?$rid={request}"), "{}");
         assert_eq!(called.join().unwrap().0, 200);
@@ -228,7 +228,7 @@ fn plain_connection_does_not_affect_the_azure_session() {
 fn cloud_to_device_subscription_is_granted_only_for_the_own_id() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     assert_eq!(lamp.subscribe("devices/lamp-7/messages/devicebound/#"), 1);
     assert!(!node.security().contains("may not subscribe"));
     assert_eq!(lamp.subscribe("devices/lamp-70/messages/devicebound/#"), 128, "another's");
@@ -242,16 +242,16 @@ fn object_recreated_while_offline_loses_its_old_members() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     node.desire("lamp-7", json!({ "wifi": { "ssid": "a", "key": "b" }, "mode": { "night": 1 } }));
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     lamp.subscribe(DESIRED);
     let mut state = patch(&mut lamp);
-    is_delivered(&node, "/mode/night");
+    wait_until_delivered(&node, "/mode/night");
     drop(lamp);
     for change in [json!({ "wifi": null, "mode": 5 }), json!({ "wifi": { "ssid": "c" }, "mode": { "day": 1 } })] {
         node.desire("lamp-7", change);
     }
     node.desire("lamp-7", json!({ "new": { "x": 1 } }));
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     let first = patch(&mut lamp);
     assert_eq!(first, json!({ "wifi": null, "mode": null }), "what is new was never there");
     for patch in [first, patch(&mut lamp)] {
@@ -282,7 +282,7 @@ fn merge(target: &mut Value, patch: Value) {
 fn telemetry_of_256_kib_or_with_large_integers_arrives_intact() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     let mut events = node.events();
     let mut body = || loop {
         let event = events.next().unwrap();
@@ -303,13 +303,13 @@ fn telemetry_of_256_kib_or_with_large_integers_arrives_intact() {
 fn method_payloads_and_responses_are_limited_to_128_kib() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     lamp.subscribe(CALLS);
     let mut answered = |payload: &Value| {
         let call = || node.twind.request("POST", "twins/lamp-7/methods/log", Some(json!({})));
         std::thread::scope(|scope| {
             let called = scope.spawn(call);
-            let (topic, ..) = lamp.hear();
+            let (topic, ..) = lamp.receive_publish();
             let request = topic.split_once("/?$rid=").unwrap().1;
             lamp.publish(&format!("$iothub/methods/res/200/?$rid={request}"), &payload.to_string());
             called.join().unwrap().1
@@ -325,7 +325,7 @@ fn method_payloads_and_responses_are_limited_to_128_kib() {
     // The request's payload has the same limit.
     std::thread::scope(|scope| {
         let called = scope.spawn(|| node.twind.request("POST", "twins/lamp-7/methods/log", body(&log)));
-        let (topic, payload, _) = lamp.hear();
+        let (topic, payload, _) = lamp.receive_publish();
         lamp.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("/?$rid=").unwrap().1), "1");
         assert!(called.join().unwrap().0 == 200 && payload == log);
     });
@@ -337,14 +337,14 @@ fn method_payloads_and_responses_are_limited_to_128_kib() {
 fn refused_report_is_audited() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     lamp.publish("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"a b":1}"#);
-    node.is_told("messages-refused");
-    node.is_told("properties/reported/?$rid=1");
+    node.wait_for_audit("messages-refused");
+    node.wait_for_audit("properties/reported/?$rid=1");
     // Another device's refusal within the same minute is also audited.
     let key = node.register("lamp-8");
     Client::signed_in(&node, "lamp-8", &key, true).publish("twins/lamp-8/reported", "21.5 C");
-    node.is_told("twins/lamp-8/reported");
+    node.wait_for_audit("twins/lamp-8/reported");
 }
 
 #[test]
@@ -354,7 +354,7 @@ fn tls_failure_is_counted_and_audited() {
     // Send a plaintext CONNECT, like a device that is configured without TLS.
     let mut device = TcpStream::connect((node.host.as_str(), 8883)).unwrap();
     device.write_all(b"\x10\x10\x00\x04MQTT\x04\x02\x00\x3c\x00\x04lamp").unwrap();
-    node.is_told("over MQTT: TLS handshake failed");
+    node.wait_for_audit("over MQTT: TLS handshake failed");
     assert_eq!(node.twind.metric("twinmesh_mqtt_refused_total{reason=\"tls\"}"), 1);
 }
 
@@ -364,7 +364,7 @@ fn device_absent_after_a_restart_is_disconnected_and_a_gateway_can_serve_it() {
     let (node, lamp) = node(&dir);
     let other = node.register("lamp-8");
     let state = |node: &Node, device: &str| node.twin(device)["connectionState"].clone();
-    let _first = comes(&node, &lamp);
+    let _first = connect_device(&node, &lamp);
     assert_eq!(state(&node, "lamp-7"), "Connected");
     let node = node.kill_and_start();
     let _other = Client::signed_in(&node, "lamp-8", &other, true);
@@ -391,7 +391,7 @@ fn deleted_device_is_disconnected_without_a_puback() {
     let key = node.register("lamp-8");
     let mut listening = Client::signed_in(&node, "lamp-8", &key, true);
     assert_eq!(listening.subscribe("twins/lamp-8/refused"), 1);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     for device in ["lamp-7", "lamp-8"] {
         assert_eq!(node.twind.request("DELETE", &format!("twins/{device}"), None).0, 204);
     }
@@ -404,23 +404,23 @@ fn deleted_device_is_disconnected_without_a_puback() {
 fn reconnecting_device_receives_hundreds_of_missed_removals() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let lamp = hears_all(&node, &certificate);
-    is_delivered(&node, "/k0");
+    let lamp = connect_with_many_properties(&node, &certificate);
+    wait_until_delivered(&node, "/k0");
     drop(lamp);
     node.desire("lamp-7", all(&Value::Null));
-    assert_eq!(patch(&mut comes(&node, &certificate)), all(&Value::Null));
+    assert_eq!(patch(&mut connect_device(&node, &certificate)), all(&Value::Null));
 }
 
 #[test]
 fn a_device_may_answer_a_call_with_any_signed_status() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let mut lamp = comes(&node, &certificate);
+    let mut lamp = connect_device(&node, &certificate);
     lamp.subscribe(CALLS);
     for status in [-1, i32::MAX] {
         std::thread::scope(|scope| {
             let called = scope.spawn(|| node.twind.request("POST", "twins/lamp-7/methods/none", Some(json!({}))));
-            let (topic, ..) = lamp.hear();
+            let (topic, ..) = lamp.receive_publish();
             let request = topic.split_once("/?$rid=").unwrap().1;
             lamp.publish(&format!("$iothub/methods/res/{status}/?$rid={request}"), "{}");
             assert_eq!(called.join().unwrap(), (200, json!({ "status": status, "payload": {} })));
@@ -434,19 +434,19 @@ fn connection_closes_when_the_token_expires_or_the_device_is_disabled() {
     let node = Node::start(&dir.path().join("data"));
     let key = node.register("lamp-7");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
-    let comes = |ends| {
+    let connect_device = |ends| {
         let mut lamp = Client::connect(&node);
         let token = token(&key, &format!("{}%2Fdevices%2Flamp-7", node.host), ends);
         (lamp.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", &token, false)[1], lamp)
     };
     // On a slow machine, the token may expire before the device connects.
-    if let (0, mut lamp) = comes(now + 20) {
+    if let (0, mut lamp) = connect_device(now + 20) {
         assert_eq!(lamp.read(), None);
     }
-    assert_eq!(comes(now + 20).0, 5);
-    let (signed_in, mut lamp) = comes(now + 86_400);
+    assert_eq!(connect_device(now + 20).0, 5);
+    let (signed_in, mut lamp) = connect_device(now + 86_400);
     assert_eq!(signed_in, 0);
     let disabled = json!({ "id": "lamp-7", "status": "disabled" });
     assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
-    assert_eq!((lamp.read(), comes(now + 86_400).0), (None, 5));
+    assert_eq!((lamp.read(), connect_device(now + 86_400).0), (None, 5));
 }

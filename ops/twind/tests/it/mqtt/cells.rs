@@ -15,7 +15,7 @@ use super::{Node, unused_host};
 
 /// Retries a request until the response has one of these statuses. The leader may change at any time, and a node's
 /// replica may lag.
-fn done(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -> Value {
+fn request_until(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -> Value {
     let ask = || node.twind.request(method, path, Some(body.clone()));
     wait_for(path, ask, |(status, _)| statuses.contains(status)).1
 }
@@ -27,13 +27,13 @@ fn three(dir: &tempfile::TempDir) -> [Node; 3] {
     let https = format!("{host}:443");
     let [first, second, third] = three_voters(dir, host, &["--mqtt-https", &https]);
     // 400 means that an earlier attempt added the cell, but its response was lost.
-    done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
-    done(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);
+    request_until(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
+    request_until(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);
     [first, second, third]
 }
 
 /// Retries connecting until the device is admitted, which requires the node to know the leader of its cell.
-fn comes(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str)) -> Client {
+fn connect_when_served(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str)) -> Client {
     let mut client = None;
     let sign_in = || {
         let mut coming = connect();
@@ -47,7 +47,7 @@ fn comes(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str))
 
 /// Runs an exchange with a node, and retries it if it panics. The leader may change midway, and real devices then
 /// reconnect too.
-fn dialogue(what: &str, speak: impl Fn()) {
+fn retry_exchange(what: &str, speak: impl Fn()) {
     let spoken = || std::panic::catch_unwind(AssertUnwindSafe(&speak)).is_ok();
     wait_for(what, spoken, |is_whole| *is_whole);
 }
@@ -58,51 +58,54 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let nodes = three(&dir);
     let certificate = Certificate::new(dir.path(), "thing");
     // Register through each of the nodes, since any node must accept a registration.
-    let key = done(&nodes[2], "POST", "sites/store/mqtt-devices", &json!({"id": "lamp"}), &[200])["key"].clone();
+    let key =
+        request_until(&nodes[2], "POST", "sites/store/mqtt-devices", &json!({"id": "lamp"}), &[200])["key"].clone();
     let key = key.as_str().unwrap().to_owned();
-    let hub = done(&nodes[0], "POST", "sites/store/mqtt-devices", &json!({"id": "hub-lamp"}), &[200])["key"].clone();
+    let hub =
+        request_until(&nodes[0], "POST", "sites/store/mqtt-devices", &json!({"id": "hub-lamp"}), &[200])["key"].clone();
     let sas = token(hub.as_str().unwrap(), "hub%2Fdevices%2Fhub-lamp", 4_000_000_000);
     let thing = json!({"id": "thing", "certificate": certificate.pem});
-    done(&nodes[1], "POST", "sites/store/aws-things", &thing, &[200]);
-    let ours = done(&nodes[1], "POST", "sites/default/mqtt-devices", &json!({"id": "ours"}), &[200])["key"].clone();
+    request_until(&nodes[1], "POST", "sites/store/aws-things", &thing, &[200]);
+    let ours =
+        request_until(&nodes[1], "POST", "sites/default/mqtt-devices", &json!({"id": "ours"}), &[200])["key"].clone();
 
     let reported = |node: &Node, twin: &str| {
         let read = || node.twind.request("GET", &format!("twins/{twin}/reported/at"), None);
         wait_for(twin, read, |(status, _)| *status == 200).1
     };
     for (at, node) in nodes.iter().enumerate() {
-        dialogue("a plain device", || {
-            let mut lamp = comes(|| Client::connect(node), ("lamp", "lamp", &key));
+        retry_exchange("a plain device", || {
+            let mut lamp = connect_when_served(|| Client::connect(node), ("lamp", "lamp", &key));
             lamp.publish("twins/lamp/reported", &json!({ "at": at }).to_string());
             assert_eq!(reported(&nodes[(at + 1) % 3], "lamp"), at);
             assert_eq!(lamp.subscribe("twins/lamp/desired"), 1);
-            lamp.hear();
+            lamp.receive_publish();
             // Remove the price first, so that a retry also changes it. An unchanged value is not sent again.
             let price = json!({"desired": {"price": null}});
-            done(&nodes[(at + 2) % 3], "PATCH", "twins/lamp", &price, &[200]);
+            request_until(&nodes[(at + 2) % 3], "PATCH", "twins/lamp", &price, &[200]);
             let price = json!({"desired": {"price": at + 1}});
-            done(&nodes[(at + 2) % 3], "PATCH", "twins/lamp", &price, &[200]);
-            while lamp.hear().1["price"] != at + 1 {}
+            request_until(&nodes[(at + 2) % 3], "PATCH", "twins/lamp", &price, &[200]);
+            while lamp.receive_publish().1["price"] != at + 1 {}
         });
-        dialogue("a device of Azure's", || {
+        retry_exchange("a device of Azure's", || {
             let azure = ("hub-lamp", "hub/hub-lamp/?api-version=2021-04-12", &*sas);
-            let mut azure = comes(|| Client::connect(node), azure);
+            let mut azure = connect_when_served(|| Client::connect(node), azure);
             let patch = json!({ "at": at }).to_string();
             assert_eq!(azure.subscribe("$iothub/twin/res/#"), 1);
             azure.publish("$iothub/twin/PATCH/properties/reported/?$rid=1", &patch);
-            assert!(azure.hear().0.starts_with("$iothub/twin/res/204/"));
+            assert!(azure.receive_publish().0.starts_with("$iothub/twin/res/204/"));
             assert_eq!(reported(node, "hub-lamp"), at);
         });
-        dialogue("a client of AWS's", || {
-            let mut client = comes(|| Client::connect_as(node, &certificate), ("any", "", ""));
+        retry_exchange("a client of AWS's", || {
+            let mut client = connect_when_served(|| Client::connect_as(node, &certificate), ("any", "", ""));
             assert_eq!(client.subscribe("$aws/things/thing/shadow/update/accepted"), 1);
             let update = json!({"state": {"reported": {"at": at}}}).to_string();
             client.publish("$aws/things/thing/shadow/update", &update);
-            assert_eq!(client.hear().1["state"]["reported"]["at"], at);
+            assert_eq!(client.receive_publish().1["state"]["reported"]["at"], at);
             assert_eq!(reported(node, "thing"), at);
         });
-        dialogue("those of the first cell as well, and nobody with a wrong key", || {
-            comes(|| Client::connect(node), ("ours", "ours", ours.as_str().unwrap()));
+        retry_exchange("those of the first cell as well, and nobody with a wrong key", || {
+            connect_when_served(|| Client::connect(node), ("ours", "ours", ours.as_str().unwrap()));
             assert_eq!(Client::connect(node).sign_in("lamp", "wrong", true), [0, 5]);
             assert_eq!(Client::connect(node).sign_in("nobody", &key, true), [0, 5]);
         });
@@ -119,7 +122,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let (status, made) = wait_for("a device is made", make, |(status, _)| matches!(status, 200 | 409));
     let made = if status == 200 { made } else { ask("GET /devices/hub-new", &Value::Null) };
     assert_eq!(made["deviceId"], "hub-new", "{made}");
-    assert_eq!(done(&nodes[1], "GET", "twins/hub-new", &Value::Null, &[200])["site"], "store");
+    assert_eq!(request_until(&nodes[1], "GET", "twins/hub-new", &Value::Null, &[200])["site"], "store");
     assert_eq!(ask("GET /twins/lamp", &Value::Null)["properties"]["reported"]["at"], 2);
     let found = ask("POST /devices/query", &json!({"query": "SELECT deviceId FROM devices"}));
     let expected = ["hub-lamp", "hub-new", "lamp", "ours", "thing"].map(|id| json!({ "deviceId": id }));
@@ -135,9 +138,10 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
 
     // A certificate belongs to one site in the whole cluster, and is refused once it is revoked.
     let elsewhere = json!({"id": "other", "certificate": certificate.pem});
-    let refused = done(&nodes[0], "POST", "sites/default/aws-things", &elsewhere, &[400, 409, 422]);
+    let refused = request_until(&nodes[0], "POST", "sites/default/aws-things", &elsewhere, &[400, 409, 422]);
     assert!(refused["detail"].as_str().unwrap().contains("store"), "{refused}");
-    let sha256 = done(&nodes[2], "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
+    let sha256 =
+        request_until(&nodes[2], "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
     // 404 means that an earlier attempt revoked the certificate, but its response was lost.
     wait_for("revoked", || nodes[2].twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
@@ -154,15 +158,21 @@ fn site_move_preserves_device_access_and_lockouts() {
     let nodes = three(&dir);
     let node = &nodes[2];
     let register = |id: &str| {
-        let made = done(node, "POST", "sites/store/mqtt-devices", &json!({ "id": id }), &[200]);
+        let made = request_until(node, "POST", "sites/store/mqtt-devices", &json!({ "id": id }), &[200]);
         made["key"].as_str().unwrap().to_owned()
     };
     let (key, stolen_key) = (register("lamp"), register("stolen"));
     // A certificate replaces a stolen key, and stays registered when the twin is deleted.
     let (replacing, certificate) = (Certificate::new(dir.path(), "stolen"), Certificate::new(dir.path(), "thing"));
-    done(node, "POST", "sites/store/mqtt-devices", &json!({"id": "stolen", "certificate": replacing.pem}), &[200]);
+    request_until(
+        node,
+        "POST",
+        "sites/store/mqtt-devices",
+        &json!({"id": "stolen", "certificate": replacing.pem}),
+        &[200],
+    );
     let thing = json!({"id": "thing", "certificate": certificate.pem});
-    let sha256 = done(node, "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
+    let sha256 = request_until(node, "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
     let answer_to = |sign_in: &dyn Fn() -> u8| wait_for("the node knows", sign_in, |code| matches!(code, 0 | 5));
 
     for cell in ["first", "berlin"] {
@@ -176,28 +186,30 @@ fn site_move_preserves_device_access_and_lockouts() {
         wait_for("the store has moved", moved, |site| {
             site["place"]["cell"] == cell && site["place"]["moving"].is_null()
         });
-        dialogue("a plain device", || {
-            let mut lamp = comes(|| Client::connect(node), ("lamp", "lamp", &key));
+        retry_exchange("a plain device", || {
+            let mut lamp = connect_when_served(|| Client::connect(node), ("lamp", "lamp", &key));
             lamp.publish("twins/lamp/reported", &json!({ "in": cell }).to_string());
         });
-        assert_eq!(done(node, "GET", "twins/lamp/reported/in", &Value::Null, &[200]), cell);
-        dialogue("a client of AWS's", || {
-            let mut client = comes(|| Client::connect_as(node, &certificate), ("any", "", ""));
+        assert_eq!(request_until(node, "GET", "twins/lamp/reported/in", &Value::Null, &[200]), cell);
+        retry_exchange("a client of AWS's", || {
+            let mut client = connect_when_served(|| Client::connect_as(node, &certificate), ("any", "", ""));
             assert_eq!(client.subscribe("$aws/things/thing/shadow/get/accepted"), 1);
             client
                 .publish("$aws/things/thing/shadow/update", &json!({"state": {"reported": {"in": cell}}}).to_string());
-            assert_eq!(done(node, "GET", "twins/thing/reported/in", &Value::Null, &[200]), cell);
+            assert_eq!(request_until(node, "GET", "twins/thing/reported/in", &Value::Null, &[200]), cell);
         });
-        done(node, "PUT", "twins/stolen", &json!({"site": "store"}), &[200, 201]);
+        request_until(node, "PUT", "twins/stolen", &json!({"site": "store"}), &[200, 201]);
         let code = std::cell::Cell::new(0);
-        dialogue("a thief", || code.set(answer_to(&|| Client::connect(node).sign_in("stolen", &stolen_key, true)[1])));
+        retry_exchange("a thief", || {
+            code.set(answer_to(&|| Client::connect(node).sign_in("stolen", &stolen_key, true)[1]))
+        });
         assert_eq!(code.get(), 5, "the stolen key works in cell {cell}");
     }
 
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
     // 404 means that an earlier attempt revoked the certificate, but its response was lost.
     wait_for("revoked", || node.twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
-    dialogue("the node hears of it", || {
+    retry_exchange("the node hears of it", || {
         assert_eq!(answer_to(&|| Client::connect_as(node, &certificate).sign_in_as("any", "", "", true)[1]), 5);
     });
 }

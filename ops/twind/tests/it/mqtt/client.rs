@@ -101,11 +101,11 @@ impl Client {
 
     /// Sends a CONNECT with a will for an arbitrary topic, as some firmware does.
     pub fn sign_in_with_will(&mut self, id: &str, user: &str, password: &str) -> [u8; 2] {
-        self.sign_in_leaving(("gone", "x"), id, user, password)
+        self.sign_in_with_will_to(("gone", "x"), id, user, password)
     }
 
     /// Sends a CONNECT with a will of this topic and payload.
-    pub fn sign_in_leaving(&mut self, will: (&str, &str), id: &str, user: &str, password: &str) -> [u8; 2] {
+    pub fn sign_in_with_will_to(&mut self, will: (&str, &str), id: &str, user: &str, password: &str) -> [u8; 2] {
         let will = [text(will.0), text(will.1)].concat();
         let body = [text("MQTT"), vec![4, 0xC6, 0, 60], text(id), will, text(user), text(password)].concat();
         self.send(0x10, &body);
@@ -188,7 +188,7 @@ impl Client {
     }
 
     /// Publishes with QoS 0.
-    pub fn publish_unanswered(&mut self, topic: &str, payload: &str) {
+    pub fn publish_qos0(&mut self, topic: &str, payload: &str) {
         self.send(0x30, &[text(topic), payload.as_bytes().to_vec()].concat());
     }
 
@@ -212,7 +212,7 @@ impl Client {
 
     /// Reads the next PUBLISH, and acknowledges it if it has QoS 1. Returns its topic, payload (null if empty) and
     /// retain flag.
-    pub fn hear(&mut self) -> (String, serde_json::Value, bool) {
+    pub fn receive_publish(&mut self) -> (String, serde_json::Value, bool) {
         let (first, body) = self.read().unwrap();
         assert_eq!(first & 0xF0, 0x30);
         let at = 2 + usize::from(u16::from_be_bytes([body[0], body[1]]));

@@ -134,7 +134,7 @@ fn service_sdk_registers_updates_and_calls_a_device() {
     device.do_(json!(["patch", { "t": 21.5 }]));
     let changed = office.do_(json!(["update", "lamp-7", { "hall": "north" }, { "price": 3, "old": 1 }]));
     assert_eq!((&changed["tags"]["hall"], &changed["properties"]["desired"]["price"]), (&json!("north"), &json!(3)));
-    while device.hears("desired")["price"] != 3 {}
+    while device.next_event("desired")["price"] != 3 {}
     let twin = office.do_(json!(["get", "lamp-7"]));
     assert_eq!((&twin["connection_state"], &twin["properties"]["reported"]["t"]), (&json!("Connected"), &json!(21.5)));
     assert_eq!((&twin["status"], &twin["authentication_type"]), (&json!("enabled"), &json!("sas")), "{twin}");
@@ -153,7 +153,7 @@ fn service_sdk_registers_updates_and_calls_a_device() {
         (None, &json!("enabled")),
         "{replaced}"
     );
-    while device.hears("desired")["price"] != 4 {}
+    while device.next_event("desired")["price"] != 4 {}
 
     device.do_(json!(["take_calls"]));
     let answer = office.do_(json!(["call", "lamp-7", "reboot", { "x": 1 }]));
@@ -217,7 +217,7 @@ fn delivered_call_frees_its_waiting_slot() {
     let mut lamp = Client::connect_as(&node, &certificate);
     assert_eq!(lamp.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", true), [0, 0]);
     lamp.subscribe("$iothub/methods/POST/#");
-    let (topic, payload, _) = lamp.hear();
+    let (topic, payload, _) = lamp.receive_publish();
     assert_eq!(payload, json!({ "x": 1 }));
     wait_for("it waits for the answer alone", waiting, |waiting| *waiting == 0);
     assert!(!calling.is_finished());
@@ -253,7 +253,7 @@ fn invalid_or_insufficient_policy_is_refused_and_audited() {
         assert_eq!(office.refused(json!(["get", "lamp-7"])), unauthorized, "{name}");
     }
     for told in ["scope-refused", "token-refused", "token-expired", "does not exist, or the token is signed"] {
-        node.is_told(told);
+        node.wait_for_audit(told);
     }
 }
 

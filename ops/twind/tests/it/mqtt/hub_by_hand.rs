@@ -37,7 +37,7 @@ impl<'a> Office<'a> {
         send(self.node, request.typed_body("application/json", body))
     }
 
-    fn registers(&self, device: &str, mut document: Value) -> Value {
+    fn register_device(&self, device: &str, mut document: Value) -> Value {
         document["deviceId"] = device.into();
         let (status, made) = self.ask(&format!("PUT /devices/{device}"), "", &document.to_string());
         assert_eq!(status, 200, "{made}");
@@ -45,7 +45,7 @@ impl<'a> Office<'a> {
     }
 
     /// Connects the registered device `made`, with `more` appended to its user name.
-    fn comes(&self, made: &Value, more: &str) -> Client {
+    fn connect_device(&self, made: &Value, more: &str) -> Client {
         let (id, key) = (made["deviceId"].as_str().unwrap(), &made["authentication"]["symmetricKey"]["primaryKey"]);
         let token = token(key.as_str().unwrap(), &format!("{}%2Fdevices%2F{id}", self.node.host), ENDS);
         let mut client = Client::connect(self.node);
@@ -62,7 +62,7 @@ fn registration_ignores_unknown_members_and_times_are_never_null() {
     let office = Office::new(&node);
     let never = "0001-01-01T00:00:00Z";
     let nulls = json!({ "primaryKey": null, "secondaryKey": null });
-    let made = office.registers(
+    let made = office.register_device(
         "lamp-7",
         json!({ "status": "Enabled", "statusReason": "new", "connectionString": "x", "etag": null,
             "authentication": { "type": "Sas", "symmetricKey": nulls, "x": 1 } }),
@@ -70,14 +70,14 @@ fn registration_ignores_unknown_members_and_times_are_never_null() {
     assert_eq!((&made["statusReason"], &made["lastActivityTime"]), (&json!("new"), &json!(never)));
     assert!(made["statusUpdatedTime"] == never && made["connectionStateUpdatedTime"] == never, "{made}");
     let zeros = json!({ "primaryThumbprint": "0".repeat(40), "secondaryThumbprint": "1".repeat(40) });
-    let shown = office.registers("lamp-8", json!({ "authentication": { "x509Thumbprint": zeros } }));
+    let shown = office.register_device("lamp-8", json!({ "authentication": { "x509Thumbprint": zeros } }));
     assert_eq!(shown["authentication"]["x509Thumbprint"], zeros);
     let edge = json!({ "deviceId": "edge", "capabilities": { "iotEdge": true } });
     assert_eq!(office.ask("PUT /devices/edge", "", &edge.to_string()).0, 400, "known, and not served");
     let twin = || office.ask("GET /twins/lamp-7", "", "").1;
     let of = |twin: Value| ["modelId", "statusReason", "lastActivityTime"].map(|member| twin[member].clone());
     assert_eq!(of(twin()), [json!(""), json!("new"), json!(never)]);
-    drop(office.comes(&made, "&model-id=dtmi%3Aexample%3ALamp%3B1"));
+    drop(office.connect_device(&made, "&model-id=dtmi%3Aexample%3ALamp%3B1"));
     let [model, _, heard] = of(twin());
     assert!(model == "dtmi:example:Lamp;1" && heard.as_str().unwrap() > never, "{model} {heard}");
 }
@@ -87,9 +87,9 @@ fn patch_works_by_method_override_and_resends_unchanged_values() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
-    let made = office.registers("lamp-7", json!({}));
+    let made = office.register_device("lamp-7", json!({}));
     assert_eq!(node.twind.request("PATCH", "twins/lamp-7", Some(json!({ "tags": { "hall": "north" } }))).0, 200);
-    let mut lamp = office.comes(&made, "");
+    let mut lamp = office.connect_device(&made, "");
     lamp.subscribe("$iothub/twin/PATCH/properties/desired/#");
     let patch = r#"{"deviceId":"lamp-7","moduleId":null,"tags":null,"properties":{"desired":{"restart":true},"reported":null}}"#;
     let mut versions = Vec::new();
@@ -97,7 +97,7 @@ fn patch_works_by_method_override_and_resends_unchanged_values() {
         let (status, twin) = office.ask("POST /twins/lamp-7", "X-HTTP-Method-Override: PATCH\r\n", patch);
         assert_eq!((status, &twin["tags"]), (200, &json!({ "hall": "north" })), "{twin}");
         let version = twin["properties"]["desired"]["$version"].as_u64().unwrap();
-        assert_eq!(lamp.hear().1, json!({ "restart": true, "$version": version }));
+        assert_eq!(lamp.receive_publish().1, json!({ "restart": true, "$version": version }));
         versions.push(version);
     }
     assert_eq!(versions[1], versions[0] + 1);
@@ -132,7 +132,7 @@ fn method_payload_is_delivered_as_written_or_omitted() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
-    let mut lamp = office.comes(&office.registers("lamp-7", json!({})), "");
+    let mut lamp = office.connect_device(&office.register_device("lamp-7", json!({})), "");
     lamp.subscribe("$iothub/methods/POST/#");
     let mut jobs = 0..;
     for (payload, sent) in [
@@ -197,7 +197,7 @@ fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
-    let [early, late, _] = ["early", "late", "never"].map(|device| office.registers(device, json!({})));
+    let [early, late, _] = ["early", "late", "never"].map(|device| office.register_device(device, json!({})));
     let start = |id: &str, seconds: u64| {
         let method = json!({ "methodName": "m", "payload": 1, "connectTimeoutInSeconds": seconds });
         let job = json!({ "type": "scheduleDeviceMethod", "queryCondition": "*", "cloudToDeviceMethod": method });
@@ -208,7 +208,7 @@ fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
     wait_for("all calls fail", short, |job| job["deviceJobStatistics"]["failedCount"] == 3);
 
     let subscribed = |made: &Value| {
-        let mut device = office.comes(made, "");
+        let mut device = office.connect_device(made, "");
         device.subscribe("$iothub/methods/POST/#");
         device
     };
@@ -229,7 +229,7 @@ fn the_registry_is_listed_with_keys_only_for_a_policy_that_registers_devices() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let office = Office::new(&node);
-    let made = ["a", "b"].map(|device| office.registers(device, json!({})));
+    let made = ["a", "b"].map(|device| office.register_device(device, json!({})));
     assert_eq!(office.ask("GET /devices", "", ""), (200, json!(made)));
     assert_eq!(office.ask("GET /devices/?top=1", "", ""), (200, json!([made[0]])));
     let key = policy(&node, "reader", json!({ "scope": "read" }));
@@ -252,7 +252,7 @@ fn a_bulk_request_creates_updates_and_deletes_devices_and_names_those_that_faile
     ]));
     assert_eq!(created, (200, json!({ "isSuccessful": true, "errors": [], "warnings": [] })));
     let device = |id: &str| office.ask(&format!("GET /devices/{id}"), "", "");
-    drop(office.comes(&device("a").1, ""));
+    drop(office.connect_device(&device("a").1, ""));
 
     let (status, result) = bulk(json!([
         { "id": "a", "importMode": "updateTwinIfMatchETag", "twinETag": node.twin("a")["etag"], "tags": { "shelf": 2 } },

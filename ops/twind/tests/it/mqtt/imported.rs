@@ -60,7 +60,7 @@ fn imported_credentials_work_and_locked_out_devices_are_reported() {
     assert!(results[3..].iter().all(has_way_out) && !has_way_out(&results[2]), "{results:?}");
     // The audit log has the details of only the first refusal in a minute.
     assert_eq!(sign_in(&node, "valve-3", FIRST), 5);
-    node.is_told("the device is disabled");
+    node.wait_for_audit("the device is disabled");
     assert_eq!((sign_in(&node, "valve-1", FIRST), sign_in(&node, "valve-1", SECOND)), (0, 0));
     let shows = |certificate: &Certificate| Client::connect_as(&node, certificate).sign_in("valve-2", "", true)[1];
     assert_eq!((shows(&own), shows(&other), sign_in(&node, "valve-5", "AAAA")), (0, 5, 5));

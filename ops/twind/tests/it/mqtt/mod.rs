@@ -134,7 +134,7 @@ impl Node {
 
     /// Waits until the security audit log contains this text. Requests do not wait for their audit entries to be
     /// written.
-    pub fn is_told(&self, what: &str) {
+    pub fn wait_for_audit(&self, what: &str) {
         let read = || self.twind.request("GET", "audit?kind=security", None).1.to_string();
         wait_for(what, read, |audit| audit.contains(what));
     }

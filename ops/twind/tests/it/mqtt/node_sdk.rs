@@ -17,13 +17,13 @@ fn nodejs_device_sdk_reports_receives_and_answers_across_a_restart() {
     let Some(mut device) = Device::start_node(&node, "lamp-7", &key) else { return };
     device.do_(json!(["connect"]));
     device.do_(json!(["listen"]));
-    assert_eq!(device.hears("desired")["price"], 3);
+    assert_eq!(device.next_event("desired")["price"], 3);
     device.do_(json!(["patch", { "t": 21.5 }]));
     assert_eq!(node.reported("lamp-7")["t"], 21.5);
     let refused = device.try_do(json!(["patch", { "a": vec!["x".repeat(4000); 9] }])).unwrap_err();
     assert!(refused.contains("32768"), "the node's own words: {refused}");
     node.desire("lamp-7", json!({ "price": 4 }));
-    while device.hears("desired")["price"] != 4 {}
+    while device.next_event("desired")["price"] != 4 {}
     device.do_(json!(["take_calls", "reboot"]));
     // Retry the call: the SDK subscribes only after the script has responded, and reconnects by itself after the
     // restart.
@@ -38,7 +38,7 @@ fn nodejs_device_sdk_reports_receives_and_answers_across_a_restart() {
     assert_eq!(node.twin("lamp-7")["connectionState"], "Disconnected");
     node.desire("lamp-7", json!({ "price": 5 }));
     device.thaw();
-    while device.hears("desired")["price"] != 5 {}
+    while device.next_event("desired")["price"] != 5 {}
     assert_eq!(call(&node).0, 200);
 }
 

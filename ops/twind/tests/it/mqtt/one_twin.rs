@@ -40,7 +40,7 @@ impl All {
                 *value,
                 "Azure's back office"
             );
-            while self.aws.hears("updated")["current"]["state"][section]["by"] != *value {}
+            while self.aws.next_event("updated")["current"]["state"][section]["by"] != *value {}
         });
     }
 }
@@ -78,15 +78,15 @@ async fn change_through_any_interface_is_seen_by_all_others() {
     block_in_place(|| {
         device.do_(json!(["listen"]));
         assert_eq!(device.get()["reported"]["by"], "gateway");
-        while device.hears("desired")["by"] != "rest" {}
+        while device.next_event("desired")["by"] != "rest" {}
         all.office.do_(json!(["update", "lamp", {}, { "by": "azure" }]));
-        while all.aws.hears("delta")["state"]["by"] != "azure" {}
-        while device.hears("desired")["by"] != "azure" {}
+        while all.aws.next_event("delta")["state"]["by"] != "azure" {}
+        while device.next_event("desired")["by"] != "azure" {}
     });
     all.see("desired", &json!("azure")).await;
     block_in_place(|| {
         all.aws.do_(json!(["update", "lamp", { "desired": { "by": "aws" } }]));
-        while device.hears("desired")["by"] != "aws" {}
+        while device.next_event("desired")["by"] != "aws" {}
     });
     all.see("desired", &json!("aws")).await;
     block_in_place(|| device.do_(json!(["patch", { "by": "device" }])));

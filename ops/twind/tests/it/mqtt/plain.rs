@@ -18,9 +18,9 @@ fn plain_client_reports_and_receives_desired_state_on_subscribing() {
     assert_eq!(node.reported("lamp-7")["t"], 21, "the PUBACK came after the commit");
     assert_eq!(client.subscribe("twins/lamp-7/desired"), 1);
     let desired = |price, retained| ("twins/lamp-7/desired".to_owned(), json!({ "price": price }), retained);
-    assert_eq!(client.hear(), desired(3, true));
+    assert_eq!(client.receive_publish(), desired(3, true));
     node.desire("lamp-7", json!({ "price": 4 }));
-    assert_eq!(client.hear(), desired(4, false));
+    assert_eq!(client.receive_publish(), desired(4, false));
     // The client has acknowledged these changes, so a later connection of the same session gets only newer ones.
     let delivered = |node: &Node| node.twin("lamp-7")["convergence"]["/price"]["state"] == "delivered";
     while !delivered(&node) {
@@ -30,10 +30,10 @@ fn plain_client_reports_and_receives_desired_state_on_subscribing() {
     node.desire("lamp-7", json!({ "price": 5 }));
     let mut client = Client::connect(&node);
     assert_eq!(client.sign_in("lamp-7", &key, false), [1, 0], "its subscription is known");
-    assert_eq!(client.hear(), desired(5, false));
+    assert_eq!(client.receive_publish(), desired(5, false));
     client.unsubscribe("twins/lamp-7/desired");
     assert_eq!(client.subscribe("twins/lamp-7/desired"), 1);
-    assert_eq!(client.hear(), desired(5, true));
+    assert_eq!(client.receive_publish(), desired(5, true));
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn invalid_report_gets_a_refusal_and_forbidden_publish_disconnects() {
     let topic = [&[0, 21][..], b"twins/lamp-7/reported", &[0, 9]].concat();
     for bad in ["{", "3", r#"{"a":{"$b":1}}"#] {
         client.send(0x32, &[&topic, bad.as_bytes()].concat());
-        let (heard, why, _) = client.hear();
+        let (heard, why, _) = client.receive_publish();
         assert_eq!((&*heard, &why["topic"]), ("twins/lamp-7/refused", &json!("twins/lamp-7/reported")), "{bad}");
         assert_eq!(client.read(), Some((0x40, vec![0, 9])), "it would be sent for ever");
     }
@@ -89,7 +89,7 @@ fn subscriptions_outlive_connections_and_the_node_and_end_with_a_clean_session()
     let mut client = Client::connect(&node);
     assert_eq!(client.sign_in("lamp-7", &key, false), [1, 0]);
     client.send(0x32, &[&[0, 21][..], b"twins/lamp-7/reported", &[0, 9], b"{"].concat());
-    assert_eq!(client.hear().0, "twins/lamp-7/refused");
+    assert_eq!(client.receive_publish().0, "twins/lamp-7/refused");
     assert_eq!(Client::connect(&node).sign_in("lamp-7", &key, true), [0, 0]);
     let mut client = Client::connect(&node);
     assert_eq!(client.sign_in("lamp-7", &key, false), [0, 0], "nothing is left of it");
@@ -100,13 +100,13 @@ fn session_without_subscriptions_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let key = node.register("lamp-7");
-    let comes = |node: &Node| Client::connect(node).sign_in("lamp-7", &key, false);
-    assert_eq!(comes(&node), [0, 0], "it is new");
-    assert_eq!(comes(&node), [1, 0], "or clients throw away what they have yet to send again");
+    let connect_device = |node: &Node| Client::connect(node).sign_in("lamp-7", &key, false);
+    assert_eq!(connect_device(&node), [0, 0], "it is new");
+    assert_eq!(connect_device(&node), [1, 0], "or clients throw away what they have yet to send again");
     let node = node.kill_and_start();
-    assert_eq!(comes(&node), [1, 0]);
+    assert_eq!(connect_device(&node), [1, 0]);
     assert_eq!(Client::connect(&node).sign_in("lamp-7", &key, true), [0, 0]);
-    assert_eq!(comes(&node), [0, 0], "a clean session ended it");
+    assert_eq!(connect_device(&node), [0, 0], "a clean session ended it");
 }
 
 #[test]
@@ -129,10 +129,10 @@ fn will_is_published_on_connection_loss_but_not_after_disconnect() {
     let (key, mut events) = (node.register("lamp-7"), node.events());
     let sign_in = |topic: &str, payload: &str| {
         let mut client = Client::connect(&node);
-        (client.sign_in_leaving((topic, payload), "any", "lamp-7", &key), client)
+        (client.sign_in_with_will_to((topic, payload), "any", "lamp-7", &key), client)
     };
     assert_eq!(sign_in("twins/lamp-8/events/gone", "{}").0, [0, 5]);
-    node.is_told("may not publish to its will topic");
+    node.wait_for_audit("may not publish to its will topic");
     let (reported, offline) = ("twins/lamp-7/reported", r#"{"online":false}"#);
     let (signed_in, mut leaving) = sign_in(reported, offline);
     assert_eq!(signed_in, [0, 0]);
@@ -155,7 +155,7 @@ fn will_is_published_on_connection_loss_but_not_after_disconnect() {
 fn online(node: &Node, device: &str) -> Client {
     let (key, topic) = (node.register(device), format!("twins/{device}/reported"));
     let mut client = Client::connect(node);
-    assert_eq!(client.sign_in_leaving((&topic, r#"{"online":false}"#), device, device, &key), [0, 0]);
+    assert_eq!(client.sign_in_with_will_to((&topic, r#"{"online":false}"#), device, device, &key), [0, 0]);
     client.publish(&topic, r#"{"online":true}"#);
     assert_eq!(node.reported(device)["online"], true);
     client
@@ -194,7 +194,7 @@ fn a_plain_client_raises_alarms_as_gateways_do() {
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"critical","payload":{"open":60}}"#);
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"bad"}"#);
     client.publish("twins/lamp-7/alarms/door", &json!({ "payload": "x".repeat(4096) }).to_string());
-    node.is_told("severity must be info");
+    node.wait_for_audit("severity must be info");
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"info"}"#);
     let (status, raised) = node.twind.request("GET", "twins/lamp-7/alarms", None);
     let of = |alarm: &Value| ["name", "severity", "payload", "gateway"].map(|member| alarm[member].clone());
@@ -216,7 +216,7 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     let event = events.find(|event| event["name"] == "log").unwrap();
     assert_eq!(event["payload"].as_str().map(str::len), Some(room));
     client.publish(topic, &json!("x".repeat(room + 1)).to_string());
-    node.is_told("exceeds the limit of 278528");
+    node.wait_for_audit("exceeds the limit of 278528");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_plain_client_rejects_a_value_and_answers_a_method_call() {
         let call = scope.spawn(|| {
             node.twind.request("POST", "twins/lamp-7/methods/blink", Some(json!({ "payload": { "times": 2 } })))
         });
-        let (topic, payload, _) = client.hear();
+        let (topic, payload, _) = client.receive_publish();
         assert_eq!(payload, json!({ "times": 2 }));
         let number = topic.strip_prefix("twins/lamp-7/methods/blink/").unwrap();
         client.publish(&format!("twins/lamp-7/answers/{number}/202"), r#"{"ok":true}"#);

@@ -110,8 +110,8 @@ fn provisioning_neither_displaces_the_device_nor_shares_its_tokens() {
     assert_eq!(connect_dps(&mut client, "lamp-7", Some(&key)), 0);
     assert_eq!((client.subscribe("$dps/registrations/res/#"), client.subscribe("$iothub/twin/res/#")), (1, 128));
     client.publish("$dps/registrations/PUT/iotdps-register/?$rid=7", r#"{"registrationId":"other"}"#);
-    assert_eq!(client.hear().0, "$dps/registrations/res/400/?$rid=7");
-    client.publish_unanswered("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"t":1}"#);
+    assert_eq!(client.receive_publish().0, "$dps/registrations/res/400/?$rid=7");
+    client.publish_qos0("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"t":1}"#);
     assert_eq!(client.read(), None);
     device.publish("twins/lamp-7/reported", r#"{"t":21}"#);
     let registration = token(&key, "0ne0/registrations/lamp-7", 4_000_000_000);

@@ -77,7 +77,7 @@ fn mqtt_works_over_quic_on_the_same_port_number() {
     client.publish("twins/lamp-7/reported", r#"{"t":21}"#);
     assert_eq!(node.reported("lamp-7")["t"], 21, "the PUBACK came after the commit");
     assert_eq!(client.subscribe("twins/lamp-7/desired"), 1);
-    assert_eq!(client.hear().1, json!({ "price": 3 }));
+    assert_eq!(client.receive_publish().1, json!({ "price": 3 }));
     assert_eq!(Client::connect_quic(&node).sign_in("lamp-7", "wrong", true), [0, 5]);
     // A TCP connection of the same device replaces the QUIC connection.
     let mut by_tcp = Client::signed_in(&node, "lamp-7", &key, true);

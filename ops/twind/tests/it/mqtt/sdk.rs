@@ -155,7 +155,7 @@ impl Device {
     }
 
     /// Returns the oldest unread event of this kind, and waits for one if necessary.
-    pub fn hears(&mut self, what: &str) -> Value {
+    pub fn next_event(&mut self, what: &str) -> Value {
         loop {
             if let Some(at) = self.heard.iter().position(|line| line.get(what).is_some()) {
                 return self.heard.remove(at)[what].take();
@@ -165,8 +165,8 @@ impl Device {
     }
 
     /// Skips events of this kind until one has this value.
-    pub fn hears_at_last(&mut self, what: &str, value: &Value) {
-        while self.hears(what) != *value {}
+    pub fn wait_for_event(&mut self, what: &str, value: &Value) {
+        while self.next_event(what) != *value {}
     }
 
     /// Suspends the device's process, so that it stays connected but silent.

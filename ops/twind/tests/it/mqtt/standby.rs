@@ -54,7 +54,7 @@ pub fn join_as(host: String, first: &Node, at: &str, dir: &Path, name: &str, mor
 }
 
 /// Retries connecting until some node serves devices.
-fn comes_again(node: &Node, key: &str) -> Client {
+fn reconnect(node: &Node, key: &str) -> Client {
     let client = RefCell::new(Client::connect(node));
     let sign_in = || {
         client.replace(Client::connect(node));
@@ -73,9 +73,9 @@ fn a_standby_serves_devices_through_the_active_node() {
     client.publish("twins/lamp-7/reported", r#"{"t":21}"#);
     assert_eq!(active.reported("lamp-7")["t"], 21);
     assert_eq!(client.subscribe("twins/lamp-7/desired"), 1);
-    assert_eq!(client.hear().1, json!({}));
+    assert_eq!(client.receive_publish().1, json!({}));
     active.desire("lamp-7", json!({ "price": 4 }));
-    assert_eq!(client.hear().1, json!({ "price": 4 }));
+    assert_eq!(client.receive_publish().1, json!({ "price": 4 }));
     // Large messages, which together exceed the flow control window of the link between the nodes.
     let large = json!({ "a": vec!["x".repeat(4000); 8] }).to_string();
     for _ in 0..10 {
@@ -111,8 +111,8 @@ fn devices_reconnect_after_a_leader_change_and_get_unavailable_without_a_leader(
     let mut through = Client::signed_in(&second, "lamp-7", &key, true);
     wait_for("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
     assert_eq!(through.read(), None, "the node that served it serves no longer");
-    comes_again(&second, &key).publish("twins/lamp-7/reported", r#"{"at":2}"#);
-    let mut through = comes_again(&first, &key);
+    reconnect(&second, &key).publish("twins/lamp-7/reported", r#"{"at":2}"#);
+    let mut through = reconnect(&first, &key);
     through.publish("twins/lamp-7/reported", r#"{"through":1}"#);
     let (_, twin) = answer(&first.twind, "GET", "twins/lamp-7", None);
     let reported = &twin["properties"]["reported"];

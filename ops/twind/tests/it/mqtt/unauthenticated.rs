@@ -55,11 +55,11 @@ fn fleet_that_reconnects_at_once_after_a_restart_is_admitted() {
             let from = Ipv4Addr::new(127, 200, (device / 250) as u8, 1 + (device % 250) as u8);
             scope.spawn(move || {
                 together.wait();
-                let comes = || {
+                let connect_device = || {
                     let mut client = Client::connect_from(from, node);
                     client.try_sign_in("any", &id, key, true).map(|_| client)
                 };
-                let _client = std::iter::repeat_with(comes).take(60).flatten().next();
+                let _client = std::iter::repeat_with(connect_device).take(60).flatten().next();
                 // Stay connected until all devices have connected and the metric has been read.
                 together.wait();
                 together.wait();

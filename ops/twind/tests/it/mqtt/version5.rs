@@ -39,7 +39,7 @@ fn subscribe(client: &mut Client, filter: &str, retain_handling: RetainHandling)
 }
 
 /// Reads and acknowledges the next PUBLISH, and returns its payload and retain flag.
-fn hear(client: &mut Client) -> (Value, bool) {
+fn receive_publish(client: &mut Client) -> (Value, bool) {
     let Some(Packet5::Publish(publish)) = client.read5() else { panic!("no PUBLISH") };
     if let Some(pid) = publish.qos_pid.pid() {
         client.send5(mqtt_proto::v5::Puback::new_success(pid));
@@ -48,7 +48,7 @@ fn hear(client: &mut Client) -> (Value, bool) {
 }
 
 /// Reads a DISCONNECT, asserts that the connection is then closed, and returns the reason code.
-fn told(client: &mut Client) -> DisconnectReasonCode {
+fn read_disconnect(client: &mut Client) -> DisconnectReasonCode {
     let Some(Packet5::Disconnect(disconnect)) = client.read5() else { panic!("no DISCONNECT") };
     assert_eq!(client.read(), None);
     disconnect.reason_code
@@ -98,16 +98,16 @@ fn retain_handling_and_maximum_packet_size_are_honoured() {
     assert_eq!(subscribe(&mut client, "twins/#", RetainHandling::SendAtSubscribe), SubscribeReasonCode::NotAuthorized);
     assert_eq!(subscribe(&mut client, desired, RetainHandling::DoNotSend), SubscribeReasonCode::GrantedQoS1);
     node.desire("lamp-7", json!({ "price": 4 }));
-    assert_eq!(hear(&mut client), (json!({ "price": 4 }), false), "not what there was");
+    assert_eq!(receive_publish(&mut client), (json!({ "price": 4 }), false), "not what there was");
     assert_eq!(
         subscribe(&mut client, desired, RetainHandling::SendAtSubscribeIfNotExist),
         SubscribeReasonCode::GrantedQoS1
     );
     node.desire("lamp-7", json!({ "price": "x".repeat(300) }));
     node.desire("lamp-7", json!({ "price": 5 }));
-    assert_eq!(hear(&mut client), (json!({ "price": 5 }), false), "what is too large for it is left out");
+    assert_eq!(receive_publish(&mut client), (json!({ "price": 5 }), false), "what is too large for it is left out");
     assert_eq!(subscribe(&mut client, desired, RetainHandling::SendAtSubscribe), SubscribeReasonCode::GrantedQoS1);
-    assert_eq!(hear(&mut client), (json!({ "price": 5 }), true));
+    assert_eq!(receive_publish(&mut client), (json!({ "price": 5 }), true));
 }
 
 #[test]
@@ -122,21 +122,21 @@ fn connack_and_disconnect_carry_reason_codes() {
 
     let (mut first, _) = sign_in(&node, connect(&key));
     let (mut second, _) = sign_in(&node, connect(&key));
-    assert_eq!(told(&mut first), DisconnectReasonCode::SessionTakenOver);
+    assert_eq!(read_disconnect(&mut first), DisconnectReasonCode::SessionTakenOver);
     let topic = || TopicName::try_from("twins/lamp-7/reported").unwrap();
     second.send5(Publish::new(QosPid::Level2(Pid::default()), topic(), "{}".into()));
-    assert_eq!(told(&mut second), DisconnectReasonCode::QoSNotSupported);
+    assert_eq!(read_disconnect(&mut second), DisconnectReasonCode::QoSNotSupported);
     let (mut client, _) = sign_in(&node, connect(&key));
     let mut alias = Publish::new(QosPid::Level0, topic(), "{}".into());
     alias.properties.topic_alias = Some(1);
     client.send5(alias);
-    assert_eq!(told(&mut client), DisconnectReasonCode::TopicAliasInvalid);
+    assert_eq!(read_disconnect(&mut client), DisconnectReasonCode::TopicAliasInvalid);
     let (mut client, _) = sign_in(&node, connect(&key));
     client.write(&[0x30, 0xFF, 0xFF, 0xFF, 0x7F]);
-    assert_eq!(told(&mut client), DisconnectReasonCode::PacketTooLarge);
+    assert_eq!(read_disconnect(&mut client), DisconnectReasonCode::PacketTooLarge);
     let (mut client, _) = sign_in(&node, connect(&key));
     node.twind.signal("-TERM");
-    assert_eq!(told(&mut client), DisconnectReasonCode::ServerShuttingDown);
+    assert_eq!(read_disconnect(&mut client), DisconnectReasonCode::ServerShuttingDown);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::cluster::three::free_udp;
 
 /// Has the device read its twin, report, receive a desired change, answer a call and send telemetry. `active` is the
 /// active node.
-fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) {
+fn exercise_device(active: &Node, mut device: Device, takes_calls: &serde_json::Value) {
     active.desire("lamp-7", json!({ "price": 3 }));
     device.do_(json!(["connect"]));
     device.do_(json!(["patch", { "t": 21.5, "large": vec!["x".repeat(4000); 7] }]));
@@ -24,7 +24,7 @@ fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) 
     assert_eq!((&twin["desired"]["price"], &twin["reported"]["t"]), (&json!(3), &json!(21.5)));
     device.do_(json!(["listen"]));
     active.desire("lamp-7", json!({ "price": 4 }));
-    while device.hears("desired")["price"] != 4 {}
+    while device.next_event("desired")["price"] != 4 {}
     device.do_(takes_calls.clone());
     let call = || active.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({ "payload": { "x": 1 } })));
     let (status, answer) = wait_for("it takes calls", call, |(status, _)| *status != 409);
@@ -41,7 +41,7 @@ fn azure_python_sdk_works_over_a_websocket() {
     let node = node(dir.path());
     let key = node.register("lamp-7");
     let Some(device) = Device::start_by_websocket(&node, "lamp-7", &key) else { return };
-    does_all(&node, device, &json!(["take_calls"]));
+    exercise_device(&node, device, &json!(["take_calls"]));
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn azure_nodejs_sdk_works_over_a_websocket() {
     let node = node(dir.path());
     let key = node.register("lamp-7");
     let Some(device) = Device::start_node_by_websocket(&node, "lamp-7", &key) else { return };
-    does_all(&node, device, &json!(["take_calls", "reboot"]));
+    exercise_device(&node, device, &json!(["take_calls", "reboot"]));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn standby_forwards_a_websocket_device() {
     let standby = join_as(host, &active, &at, dir.path(), "n2", &["--peer", &own, "--mqtt-https", &https]);
     let key = active.register("lamp-7");
     let Some(device) = Device::start_by_websocket(&standby, "lamp-7", &key) else { return };
-    does_all(&active, device, &json!(["take_calls"]));
+    exercise_device(&active, device, &json!(["take_calls"]));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn signature_4_upgrade_is_refused_with_advice() {
     assert!(head.starts_with("HTTP/1.1 403 "), "{head}");
     assert_eq!((&body["code"], &body["status"]), (&json!("aws-signature-not-served"), &json!(403)));
     assert!(body["detail"].as_str().unwrap().contains("connect over MQTT with its certificate"), "{body}");
-    node.is_told("AWS Signature Version 4 is not supported");
+    node.wait_for_audit("AWS Signature Version 4 is not supported");
 }
 
 #[test]
@@ -94,5 +94,5 @@ fn aws_sdk_with_signature_4_is_refused() {
     let (node, certificate) = (node(dir.path()), Certificate::new(dir.path(), "lamp-8"));
     let Some(mut client) = Device::start_aws(&node, 3, None, "app", &certificate) else { return };
     assert_eq!(client.try_do(json!(["connect_signed"])), Err("AwsCrtError".to_owned()));
-    node.is_told("AWS Signature Version 4 is not supported");
+    node.wait_for_audit("AWS Signature Version 4 is not supported");
 }

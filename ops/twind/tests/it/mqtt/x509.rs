@@ -34,8 +34,8 @@ fn azure_sdk_authenticates_only_with_its_own_certificate() {
     let Some(mut device) = Device::start_x509(&node, "lamp-7", &lamp) else { return };
     device.do_(json!(["patch", { "t": 21 }]));
     assert_eq!(node.reported("lamp-7")["t"], 21);
-    let mut stranger = Device::start_x509(&node, "lamp-7", &other).unwrap();
-    assert_eq!(stranger.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
+    let mut impostor = Device::start_x509(&node, "lamp-7", &other).unwrap();
+    assert_eq!(impostor.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
     wait_for("it is told", || refusals(&node), |audit| audit.contains("not registered for this device"));
 }
 
