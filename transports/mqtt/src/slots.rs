@@ -61,7 +61,7 @@ impl RejectionReason {
 #[derive(Debug, Default)]
 pub struct MqttStats {
     connected: AtomicU64,
-    not_let_in: [RejectedConnections; RejectionReason::ALL.len()],
+    rejected_count: [RejectedConnections; RejectionReason::ALL.len()],
 }
 
 #[derive(Debug, Default)]
@@ -78,8 +78,8 @@ impl MqttStats {
     }
 
     /// The number of clients that were refused for this reason.
-    pub fn not_let_in(&self, why: RejectionReason) -> u64 {
-        self.not_let_in[why as usize].total.load(Ordering::Relaxed)
+    pub fn rejected_count(&self, why: RejectionReason) -> u64 {
+        self.rejected_count[why as usize].total.load(Ordering::Relaxed)
     }
 
     pub(crate) fn count(&self, why: RejectionReason) {
@@ -90,7 +90,7 @@ impl MqttStats {
 
     /// Counts a rejection. If a log line is due, returns the number of rejections since the last one.
     fn count_for_log(&self, why: RejectionReason) -> Option<u64> {
-        let count = &self.not_let_in[why as usize];
+        let count = &self.rejected_count[why as usize];
         let total = count.total.fetch_add(1, Ordering::Relaxed) + 1;
         let mut last_logged = count.last_logged.lock();
         let logged_total = match *last_logged {
@@ -154,7 +154,7 @@ mod tests {
         let slots = ClientSlots::new(2, stats.clone());
         let (first, _second) = (slots.take().unwrap(), slots.take().unwrap());
         assert!(slots.take().is_none() && slots.take().is_none());
-        assert_eq!((stats.connected(), stats.not_let_in(RejectionReason::Full)), (2, 2));
+        assert_eq!((stats.connected(), stats.rejected_count(RejectionReason::Full)), (2, 2));
         drop(first);
         assert!(stats.connected() == 1 && slots.take().is_some());
         assert_eq!(stats.count_for_log(RejectionReason::Full), None, "it has just told of the first");

@@ -209,7 +209,7 @@ impl NodeCollector {
         let mut family = out.0.encode_descriptor("twinmesh_mqtt_refused", help, None, MetricType::Counter)?;
         for why in RejectionReason::ALL {
             let labels = [("reason", why.name())];
-            ConstCounter::new(stats.not_let_in(why)).encode(family.encode_family(&labels)?)?;
+            ConstCounter::new(stats.rejected_count(why)).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
     }
