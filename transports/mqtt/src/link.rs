@@ -132,6 +132,11 @@ impl DeviceMailbox {
         self.waiting.lock().takes_calls = takes;
     }
 
+    /// Whether the device subscribes to method calls.
+    pub(crate) fn is_taking_calls(&self) -> bool {
+        self.waiting.lock().takes_calls
+    }
+
     /// Queues a method call. Returns `false` if the device does not subscribe to calls, the queue is full, or the
     /// connection is closing.
     pub(crate) fn call(&self, call: Call) -> bool {
@@ -161,6 +166,7 @@ impl DeviceMailbox {
         if !self.ended.is_cancelled() {
             why.clone_into(&mut waiting.why_ended);
             self.ended.cancel();
+            self.wake.notify_one();
         }
     }
 

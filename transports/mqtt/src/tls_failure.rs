@@ -19,7 +19,7 @@ impl TlsFailure {
         let advice = match error {
             rustls::Error::AlertReceived(_) => ": give the client the current ca.pem",
             rustls::Error::InvalidCertificate(_) => {
-                ": the client certificate must be X.509 version 3 (`openssl x509 -req` creates one with -extfile)"
+                ": the client must send a well-formed X.509 certificate with an ECDSA, Ed25519 or RSA key"
             }
             _ => "",
         };
@@ -39,7 +39,7 @@ mod tests {
         let distrusts = of(Error::AlertReceived(AlertDescription::UnknownCA));
         assert!(distrusts.distrusts && distrusts.why.contains("UnknownCA") && distrusts.why.contains("ca.pem"));
         let odd = of(Error::InvalidCertificate(CertificateError::BadEncoding));
-        assert!(!odd.distrusts && odd.why.contains("version 3"));
+        assert!(!odd.distrusts && odd.why.contains("X.509"));
         assert_eq!(TlsFailure::of(&io::ErrorKind::UnexpectedEof.into()), None);
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! The attachment is independent of the connection: several clients may share a certificate without disconnecting each
 //! other. The newest client holds the attachment. Once that is free again, an older client takes it back with its next
-//! packet.
+//! packet. Method calls go to the holder, so a client with subscriptions to its own topics also takes the attachment
+//! from one without any.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -17,10 +18,11 @@ use crate::commands::TwinCommandSender;
 use crate::disconnect::SiteDeviceGuard;
 use crate::ended::{DELETED, DisconnectReason, REPLACED};
 use crate::limits::ATTACH_AGAIN_AFTER;
+use crate::link::DeviceMailbox;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Attaches the client's thing if necessary and possible. `is_new` is true for a client that has just connected,
-    /// which may take the attachment from an older client.
+    /// Attaches the client's thing if necessary and possible. `is_new` is true for a client that has just connected or
+    /// subscribed to an own topic, which may take the attachment from any other AWS client.
     pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
         let is_free = |why: String| why == REPLACED || why == DELETED;
         self.attachment.take_if(|guard| guard.commands.link.why_ended().is_some_and(is_free));
@@ -32,8 +34,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             self.attach_at = Instant::now() + ATTACH_AGAIN_AFTER;
             return Ok(());
         };
-        // Only a new client displaces another, and never a device that logged in with its own credentials.
-        if self.site.link(&thing).is_some_and(|other| !is_new || other.admission().is_some()) {
+        let wants_calls = !self.own_topics.filters.is_empty();
+        let yields = |other: &DeviceMailbox| {
+            // A device that logged in with its own credentials is never displaced.
+            other.admission().is_none() && (is_new || wants_calls && !other.is_taking_calls())
+        };
+        if self.site.link(&thing).is_some_and(|other| !yields(&other)) {
             return Ok(());
         }
         if !self.is_unserved(&thing).await? {
@@ -41,6 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Ok(());
         }
         let (link, before) = self.site.enter(&thing, self.link.peer).map_err(DisconnectReason::NotTaken)?;
+        // Before the displaced client wakes, or two subscribers would keep taking the attachment from each other.
+        link.takes_calls(wants_calls);
         if let Some(before) = before {
             before.end(REPLACED);
         }
@@ -48,10 +56,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let commands = TwinCommandSender { backend: self.backend.clone(), device: thing, link, sender };
         let guard = SiteDeviceGuard { site: self.site.clone(), commands };
         match guard.commands.attach().await {
-            Ok(()) => {
-                self.attachment = Some(guard);
-                self.accept_calls();
-            }
+            Ok(()) => self.attachment = Some(guard),
             Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_some() => {
                 return Err(DisconnectReason::NotTaken(refusal));
             }

@@ -77,16 +77,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Ok(Err(format!("a filter can have at most {CLIENT_TOPIC_BYTES_MAX} bytes")));
         }
         if !filter.starts_with('$') {
-            if self.attachment.is_none() {
-                return Ok(Err(
-                    "only the client that is a thing's connected device can subscribe to custom topics".to_owned()
-                ));
-            }
             if self.is_full() && !self.own_topics.filters.contains_key(filter) {
                 return Ok(Err(too_many()));
             }
             self.own_topics.filters.insert(filter.into(), qos);
             self.accept_calls();
+            self.attach(true).await?;
+            if self.attachment.is_none() {
+                self.own_topics.filters.remove(filter);
+                return Ok(Err(
+                    "only the client that is a thing's connected device can subscribe to custom topics".to_owned()
+                ));
+            }
             return Ok(Ok(Vec::new()));
         }
         let Some((id, subtopic)) = topic::split(filter).filter(|(_, subtopic)| topic::is_filter(subtopic)) else {

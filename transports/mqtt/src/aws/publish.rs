@@ -41,12 +41,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         if let Some(packet) = qos_pid.pid() {
             self.wire.puback(packet, None).await?;
         }
-        match response {
+        let (subtopic, body) = match response {
             Response::Accepted { body, update } => {
                 if let Some((view, own)) = update {
                     self.notify(&thing, view, Some(&own)).await?;
                 }
-                self.send(&thing, &format!("{subtopic}/accepted"), &body).await
+                (format!("{subtopic}/accepted"), body)
             }
             Response::Rejected { body, reason } => {
                 let rejected = format!("{subtopic}/rejected");
@@ -54,12 +54,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                     request,
                     ThingRequest::Shadow(_, ShadowRequestKind::Update) | ThingRequest::Job(JobRequest::Update(_))
                 );
-                // The client does not subscribe to the rejection, so only the audit log can show it.
+                // A client that does not subscribe to the rejection may not notice it, so the audit log shows it.
                 if is_update && !self.things.get(&thing).is_some_and(|thing| thing.is_subscribed_to(&rejected)) {
                     self.refused(&format!("update of thing {thing} refused: {reason}"));
                 }
-                self.send(&thing, &rejected, &body).await
+                (rejected, body)
             }
+        };
+        match request {
+            ThingRequest::Shadow(..) => self.send(&thing, &subtopic, &body).await,
+            // AWS sends these without a subscription, and its OTA library for embedded C relies on that.
+            ThingRequest::Job(_) => self.send_unasked(&thing, &subtopic, &body).await,
         }
     }
 }

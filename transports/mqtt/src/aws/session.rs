@@ -125,6 +125,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         if let Some(thing) = self.changes.next() {
             self.changed(&thing).await?;
         }
+        let is_displaced = self.attachment.as_ref().is_some_and(|guard| guard.commands.link.why_ended().is_some());
+        if is_displaced && !self.own_topics.filters.is_empty() {
+            self.attach(false).await?;
+        }
         let mailbox = self.attachment.as_ref().map(|attachment| attachment.commands.link.clone());
         let call = mailbox.as_ref().and_then(|mailbox| mailbox.next_call());
         let had_call = call.is_some();
@@ -235,13 +239,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     /// Publishes to a thing's subtopic, if the client subscribes to it. QoS 0 suffices, because the next connection is
     /// sent the outstanding deltas and job.
-    pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), DisconnectReason> {
-        if !self.things.get(thing).is_some_and(|thing| thing.is_subscribed_to(heard)) {
+    pub(super) async fn send(&mut self, thing: &TwinId, subtopic: &str, body: &Value) -> Result<(), DisconnectReason> {
+        if !self.things.get(thing).is_some_and(|thing| thing.is_subscribed_to(subtopic)) {
             return Ok(());
         }
+        self.send_unasked(thing, subtopic, body).await
+    }
+
+    /// Publishes like [`Self::send`], whether or not the client subscribes.
+    pub(super) async fn send_unasked(
+        &mut self,
+        thing: &TwinId,
+        subtopic: &str,
+        body: &Value,
+    ) -> Result<(), DisconnectReason> {
         let payload = to_compact(body).into_bytes();
-        if !self.wire.publish(QosPid::Level0, false, &topic::of(thing, heard), payload).await? {
-            tracing::info!(client = %self.client.key.id, %thing, heard, "dropping message that exceeds the AWS client's maximum packet size");
+        if !self.wire.publish(QosPid::Level0, false, &topic::of(thing, subtopic), payload).await? {
+            tracing::info!(client = %self.client.key.id, %thing, subtopic, "dropping message that exceeds the AWS client's maximum packet size");
         }
         Ok(())
     }

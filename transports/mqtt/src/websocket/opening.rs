@@ -18,7 +18,9 @@ const AZURE: &str = "/$iothub/websocket";
 /// The path at which AWS's SDKs open WebSockets.
 const AWS: &str = "/mqtt";
 /// Prefixes of the requests that may open a WebSocket for MQTT. Some clients percent-encode the dollar sign.
-const BEGINNINGS: [&[u8]; 3] = [b"GET /$iothub/websocket", b"GET /%24iothub/websocket", b"GET /mqtt"];
+const BEGINNINGS: [&[u8]; 4] = [b"GET /$iothub/websocket", b"GET /%24iothub/websocket", b"GET /mqtt", ROOT];
+/// The request of Azure's provisioning client for C#. Unless it is a valid upgrade to MQTT, it is served as HTTP.
+const ROOT: &[u8] = b"GET / ";
 /// The first byte of a CONNECT. No HTTP request begins with it.
 const CONNECT: u8 = 0x10;
 /// The GUID that RFC 6455 appends to the client's key to compute `Sec-WebSocket-Accept`.
@@ -119,6 +121,7 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
             buffer.advance(head_bytes);
             Ok(SniffedConnection::Mqtt(WebSocket::new(stream, buffer)))
         }
+        Err(_) if buffer.starts_with(ROOT) => Ok(SniffedConnection::Http(ReadAhead::new(buffer, stream))),
         Err(refused) => {
             stream.write_all(refused.answer().as_bytes()).await?;
             stream.shutdown().await?;
@@ -131,7 +134,8 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
 fn may_open(buffer: &[u8]) -> bool {
     BEGINNINGS.iter().any(|beginning| {
         let both = buffer.len().min(beginning.len());
-        buffer[..both] == beginning[..both] && matches!(buffer.get(beginning.len()), None | Some(b'?' | b' '))
+        let ends_path = *beginning == ROOT || matches!(buffer.get(beginning.len()), None | Some(b'?' | b' '));
+        buffer[..both] == beginning[..both] && ends_path
     })
 }
 
@@ -211,7 +215,9 @@ mod tests {
 
     #[tokio::test]
     async fn azure_sdk_upgrade_requests_are_accepted() {
-        for path in ["/$iothub/websocket", "/$iothub/websocket?iothub-no-client-cert=true", "/%24iothub/websocket?x"] {
+        for path in
+            ["/$iothub/websocket", "/$iothub/websocket?iothub-no-client-cert=true", "/%24iothub/websocket?x", "/"]
+        {
             for protocol in ["mqtt", "MQTT", "amqp, mqtt"] {
                 let headers = format!("{KEY}Sec-Websocket-Version: 13\r\nSec-Websocket-Protocol: {protocol}\r\n");
                 let (response, opened) = opened(&request(path, &headers), 50).await;

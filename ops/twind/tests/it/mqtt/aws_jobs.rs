@@ -87,8 +87,7 @@ fn job_requests_are_rejected_with_aws_error_codes() {
     let (node, certificate) = node(&dir);
     node.desire("lamp-8", job("j"));
     let mut client = signed_in(&node, &certificate, true);
-    subscribe(&mut client, "jobs/+/update/+");
-    subscribe(&mut client, "jobs/get/+");
+    // Responses need no subscription.
     assert_eq!(request(&mut client, "jobs/get", &json!({})).1["queuedJobs"][0]["jobId"], "j");
     for (id, body, code) in [
         ("j", json!([]), "InvalidJson"),
@@ -212,6 +211,10 @@ fn the_method_publish_reaches_only_the_devices_own_matching_subscription() {
     assert_eq!(neighbour.subscribe_with("#", 0), 0);
     assert_eq!(signed_in(&node, &certificate, false).subscribe("cmd/+/reboot"), 1);
     let mut device = signed_in(&node, &certificate, false);
+    // A second program on the device, such as a jobs agent, takes the attachment as it connects.
+    let mut agent = Client::connect_as(&node, &certificate);
+    assert_eq!(agent.sign_in_as("agent", "", "", true)[1], 0);
+    device.publish("dt/lamp-8", "{}");
     let call = |thing: &str, topic: &str| {
         let body = json!({ "payload": { "topic": topic, "body": { "delay": 5 } } });
         node.twind.request("POST", &format!("twins/{thing}/methods/publish"), Some(body)).1
@@ -223,7 +226,6 @@ fn the_method_publish_reaches_only_the_devices_own_matching_subscription() {
     });
     assert_eq!(call("lamp-8", "cmd/other")["status"], 404);
     assert_eq!(call("lamp-9", "$aws/things/lamp-9/jobs/notify-next")["status"], 400);
-    device.publish("dt/lamp-8", "{}");
     assert_eq!(call("lamp-9", "marker")["status"], 202);
     assert_eq!(neighbour.receive_publish().0, "marker", "nothing of another client came first");
 }
