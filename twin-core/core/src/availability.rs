@@ -13,18 +13,19 @@ use crate::refusal::Refusal;
 use crate::rules::check_path;
 use crate::section::SectionKind;
 
-/// The feature to which gateways send a [`DeclarationRequest`]. The response has a `bool` for each item: whether the
-/// twin has the declaration.
+/// The name of the node's feature that handles a gateway's [`DeclarationRequest`]. The response has a `bool` for each
+/// item: whether the twin has accepted the declaration.
 pub const FEATURE_NAME: &str = "health";
 
 /// The reason why a directly connected device is offline after it has lost its connection.
 pub const CONNECTION_LOST: &str = "the device's connection has ended without a DISCONNECT";
 
-/// The reason why a device is online although its twin is disconnected. No other online device has a reason.
+/// The reason stored for a device that is online although it has no connection or gateway of its own. Other online
+/// devices have an empty reason.
 pub const WITHOUT_CONNECTION: &str = "the device's messages arrive without a connection of its own";
 
-/// The reason stored for a directly connected device that disconnected on purpose or was locked out, and so has no
-/// state.
+/// The reason stored for a directly connected device that disconnected on purpose or was locked out. Such a device is
+/// neither online nor offline: its availability has no state.
 const LEFT: &str = "the device has disconnected on purpose, or was locked out";
 
 /// The reason that marks an expired value as carried over from an earlier attachment's declaration.
@@ -62,9 +63,12 @@ record! {
         pub path: Path,
         /// A human-readable reason.
         pub reason: String,
-        /// The property has had a valid value. The gateway raises the alarm for such a fault, and the cluster for the others.
+        /// Whether the property has had a valid value before. If it has, the gateway raises the alarm `sensor-fault`,
+        /// and the cluster does so only if the gateway's alarm is not open after a delay. If it has not, only the
+        /// cluster raises that alarm, and only if a rule or series reads the property.
         pub was_valid: bool,
-        /// The value is unknown only because it has not been updated for too long. That raises no `sensor-fault`.
+        /// Whether the value is unknown only because it has not been updated for too long. An expired value does not
+        /// raise the alarm `sensor-fault`.
         pub is_expired: bool = false,
     }
 }
@@ -94,10 +98,12 @@ record! {
     pub struct DeviceAvailability {
         /// The state; `None`: the gateway declares none.
         pub state: Option<AvailabilityState>,
-        /// Why the device is offline, or [`WITHOUT_CONNECTION`]. Without a state, says that the device now reports
-        /// under another id, or has left on purpose.
+        /// The meaning depends on `state`. Offline: why the device is unreachable. Online: empty, or
+        /// [`WITHOUT_CONNECTION`]. No state: if not empty, says that the device now reports under another id, or has
+        /// disconnected on purpose.
         pub reason: String,
-        /// The failed part that the device shares with others, such as `Modbus bus cold`. Empty if the fault is the device's own.
+        /// The failed component that the device shares with other devices, such as `Modbus bus cold`. Empty if the
+        /// fault is the device's own.
         pub cause: String,
         /// The properties without a valid value.
         pub unknown: Vec<UnknownValue>,
@@ -131,8 +137,8 @@ impl DeviceAvailability {
         Self::new(None, "", LEFT)
     }
 
-    /// Was this declaration created by [`Self::left`]? A device that disconnected under an earlier release has no such
-    /// declaration, since it may have failed.
+    /// Was this declaration created by [`Self::left`]? False for a device that disconnected under an earlier release,
+    /// since that device may have failed.
     pub fn has_left(&self) -> bool {
         self.state.is_none() && self.reason == LEFT
     }
@@ -190,11 +196,13 @@ record! {
     pub struct Declaration {
         /// The attachment under which the gateway serves the device.
         pub attachment: AttachmentNo,
-        /// Rises with each change, from 1. A repeated declaration does nothing.
+        /// The declaration's number, which starts at 1 and increases with each change of the availability. The twin
+        /// uses it to ignore a repeated declaration.
         pub number: u64,
         /// Time since the change, in milliseconds.
         pub age_ms: u64,
-        /// Time for which the declaration has held: less than `age_ms` if a later one follows.
+        /// Time for which the declared availability lasted, in milliseconds. Less than `age_ms` if the availability has
+        /// changed again since.
         pub lasted_ms: u64,
         /// The declared availability.
         pub availability: DeviceAvailability,
@@ -219,8 +227,8 @@ record! {
         pub declared: DeviceAvailability,
         /// When the state began, by the node's clock.
         pub since: WallTime,
-        /// The declaration's number. 0 if it dates from before a gateway restart or a restore; it then holds until the
-        /// device is heard.
+        /// The declaration's number. 0 marks a declaration from before a gateway restart or a restore, which holds only
+        /// until the next declaration or the next message from the device itself.
         pub(crate) number: u64,
     }
 }

@@ -1,4 +1,5 @@
-//! Injectable clocks. Decisions use only [`Clock::monotonic`]; [`Clock::wall`] is for timestamps that people read.
+//! Injectable clocks. Timeouts and ordering use [`Clock::monotonic`]. [`Clock::wall`] is for timestamps, expiry dates
+//! and schedules.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -7,8 +8,8 @@ use crate::numbers::WallTime;
 
 /// A source of wall time and monotonic time.
 pub trait Clock: Send + Sync {
-    /// Returns the wall-clock time. It may jump, and may be 1970 on a gateway without a battery, so no decision depends
-    /// on it.
+    /// Returns the wall-clock time. It may jump, and may be 1970 on a gateway without a battery, so it must not be used
+    /// to order changes or to measure timeouts.
     fn wall(&self) -> WallTime;
     /// Returns the time since a fixed point in this process. It never decreases.
     fn monotonic(&self) -> Duration;

@@ -128,7 +128,8 @@ pub enum TwinCommand {
         desired: Option<Value>,
         /// The precondition that must hold.
         precondition: Precondition,
-        /// The device's new credentials, stored in the same commit; `None` keeps the current ones, or gives a new device the derived key.
+        /// The device's new credentials, stored in the same commit. With `None`, an existing device keeps its
+        /// credentials, and a new device uses the key that the cluster derives for it.
         credentials: Option<Box<DeviceCredentials>>,
     },
     /// Replaces all of the device's credentials with these.
@@ -217,7 +218,8 @@ pub enum TwinCommand {
         /// The gateway's copy of `desired`.
         knows: KnownDesired,
     },
-    /// Ends a restore's hold on `desired`. Answers `Duplicate` if there is none.
+    /// Ends the hold that lets a device keep its newer `desired` after a restore, so that the device gets the twin's
+    /// `desired`. Answered with `Duplicate` if there is no hold.
     Release,
     /// The gateway no longer serves the device.
     Detach {
@@ -252,7 +254,7 @@ pub enum TwinCommand {
         sender: MessageSender,
         /// First number covered.
         first: Seq,
-        /// Last number covered: the first, unless numbers are lost.
+        /// Last number covered. Equal to `first`, unless the message declares a range of alarms lost.
         last: Seq,
         /// The alarm; `None` if the gateway has permanently lost these messages, whose numbers then count as seen.
         alarm: Option<Box<Alarm>>,
@@ -276,8 +278,8 @@ pub enum TwinCommand {
         /// The event's age.
         provenance: Provenance,
     },
-    /// An event from a client that is not the twin's only sender, and so has no sequence numbers. A duplicate is
-    /// published twice.
+    /// An event without a sequence number, from a client that is not the twin's only sender. It cannot be deduplicated,
+    /// so a retry is published again.
     UnnumberedEvent {
         /// The client's site. The command is refused for a twin of another site.
         site: SiteId,
@@ -358,7 +360,7 @@ pub enum HookRequestClass {
 pub struct KnownDesired {
     /// The version; 0: there is no copy.
     pub version: Version,
-    /// The latest restore holds devices, so they keep a `desired` that is newer than the backup's. Needed only if the
+    /// Whether the latest restore lets devices keep a `desired` that is newer than the backup's. Needed only if the
     /// attach may create the twin.
     pub may_be_held: bool,
 }
@@ -397,8 +399,8 @@ pub enum MethodCallOutcome {
 }
 
 impl TwinCommand {
-    /// Names the author of a change of `tags` or `desired`. Call this last: it must wrap the idempotency key, not the
-    /// reverse.
+    /// Wraps a change of `tags` or `desired` with its author. Call this last: [`TwinCommand::By`] must be outside
+    /// [`TwinCommand::Once`], not inside it.
     #[must_use]
     pub fn by(self, author: Arc<Author>) -> Self {
         Self::By(Box::new(AuthoredCommand { author, command: self }))
@@ -434,7 +436,8 @@ impl TwinCommand {
         payload.len_at_most() > crate::limits::LARGE_EVENT_BYTES
     }
 
-    /// May the command create or delete the twin? If so, its step needs the slot's floor.
+    /// May the command create or delete the twin? If so, its step needs the [`Floor`](crate::numbers::Floor) of the
+    /// twin's id.
     pub fn may_create_or_delete(&self) -> bool {
         matches!(
             self.bare(),
@@ -473,7 +476,7 @@ impl TwinCommand {
         }
     }
 
-    /// The site that the twin is to be registered at, which must exist.
+    /// The site in which the command asks to create or put the twin, if it names one. That site must exist.
     pub fn names_site(&self) -> Option<&SiteId> {
         match self.bare() {
             Self::Put { site, .. } | Self::PutBriefly { site, .. } => site.as_ref(),

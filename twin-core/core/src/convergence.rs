@@ -185,7 +185,8 @@ pub(crate) fn rejection_applies(desired: &Section<Versioned>, rejection: &Desire
         oldest_leaf(desired.root())
     } else {
         match desired.node(&rejection.path) {
-            // A new job may repeat the id or the document of a rejected one.
+            // Use the version of the whole AWS job, not of its oldest member: a new job may repeat the id or the
+            // document of a rejected job, and must still clear the rejection.
             Some(job) if crate::aws::is_in_job(&rejection.path) => Some(job.stamp().version),
             Some(SectionTreeNode::Leaf { stamp, .. }) => Some(stamp.version),
             Some(SectionTreeNode::Object(object)) => oldest_leaf(object),

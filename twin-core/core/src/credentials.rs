@@ -38,7 +38,7 @@ impl fmt::Debug for AuthenticationMethod {
 }
 
 impl AuthenticationMethod {
-    /// The kind of credentials, by Azure's name for it. `has_keys`: the cluster has a key for each device of this
+    /// Azure's name for this kind of credentials. `has_keys` says whether the cluster has a key for each device of this
     /// device's site.
     pub fn kind(&self, has_keys: bool) -> &'static str {
         match self {
@@ -81,7 +81,8 @@ pub struct CredentialRegistration {
 }
 
 impl CredentialRegistration {
-    /// Is there anything to store? A twin whose device has the default credentials needs no row.
+    /// Must this registration be stored? No row is needed if the credentials are the default and the id is not
+    /// reserved.
     pub fn needs_row(&self) -> bool {
         self.reserved_for.is_some() || self.credentials != DeviceCredentials::default()
     }
@@ -96,7 +97,7 @@ pub enum GroupProof {
     Authority(Vec<u8>),
 }
 
-/// Shows no secret.
+/// Prints only the variant, so that no secret is logged.
 impl fmt::Debug for GroupProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if matches!(self, Self::Key(_)) { "Key(..)" } else { "Authority(..)" })
@@ -110,9 +111,9 @@ pub struct GroupCredential {
     pub name: DefinitionName,
     /// The group key or CA.
     pub proof: GroupProof,
-    /// The ids that it admits.
+    /// The pattern of the device ids that the credential admits.
     pub ids: IdPattern,
-    /// The sites whose devices it admits; empty: all sites.
+    /// The sites whose devices the credential admits; empty: all sites.
     pub sites: Vec<SiteId>,
 }
 
@@ -125,5 +126,6 @@ impl GroupCredential {
     }
 }
 
-/// A client certificate's common name and the SHA-256 of each group CA that has issued it, or the reason why none has.
+/// The result of verifying a client certificate against the CAs of the group credentials. `Ok` has the certificate's
+/// common name and the SHA-256 of each CA that issued it. `Err` says why no CA did.
 pub type IssuedCertificate = Result<(String, Vec<[u8; 32]>), String>;

@@ -45,7 +45,7 @@ crate::record! {
         graves: Vec<Tombstone> = Vec::new(),
         /// The paths of removed objects, oldest first, each path once. A path may hold another value by now.
         objects_gone: Vec<Tombstone> = Vec::new(),
-        /// Set by a restore.
+        /// Set from a restore until the first attach, or until the device's hold ends.
         restored: Option<Box<Restored>> = None,
     }
 }
@@ -131,8 +131,9 @@ impl Desired {
                 if born == version {
                     self.drop_tombstones_at(path);
                 } else {
-                    // A replacement of an existing object summarises more operations than a list may have, so its
-                    // removals may exceed the tombstone limit.
+                    // `Section::apply` reports a replacement of an existing object only if the diff exceeds the limit
+                    // of operations. The diff's removals may then exceed the tombstone limit too, so older versions get
+                    // a snapshot.
                     self.reset_delta_floor();
                 }
             }

@@ -40,7 +40,7 @@ pub struct TwinDocument {
     pub convergence: Value,
     /// The gateway of the current attachment, if one is attached.
     pub gateway: Option<GatewayId>,
-    /// The current attachment.
+    /// The number of the latest attachment.
     pub attachment: AttachmentNo,
     /// When `reported` last changed.
     pub reported_at: WallTime,

@@ -19,15 +19,15 @@ use crate::value::Value;
 pub struct FleetChangeStep {
     /// Number of the change.
     pub change: u64,
-    /// The change's position in the order of starts; `None` if an earlier release started it.
+    /// The change's rank among all changes, by their start; `None` if an earlier release started the change.
     pub order: Option<ChangeOrder>,
     /// The site in which the change found the twin. A twin that is now in another site is not changed.
     pub site: SiteId,
-    /// Work to do.
+    /// The action to apply to the twin.
     pub work: FleetChangeAction,
 }
 
-/// Work that a change has for a twin.
+/// The action that a change of many twins applies to one twin.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FleetChangeAction {
     /// RFC 7396 merge patches.
@@ -76,7 +76,8 @@ crate::record! {
 /// State in which a change left a property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PropertyAfterChange {
-    /// The property is set in `desired`, since this version.
+    /// The property is set in `desired`, and this is the version that set it. Version 0 is a sentinel for a property
+    /// that the change skipped.
     Desired(Version),
     /// The property is absent from `desired` as of this version.
     Undesired(Version),
@@ -88,8 +89,8 @@ crate::record! {
     /// The value that a change overwrote.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ValueBeforeChange {
-        /// The length of the path prefix at which `value` was. Shorter than the property's path if the change had to
-        /// create parent objects.
+        /// The number of leading keys of the property's path that locate `value`. Less than the path's length if the
+        /// change had to create parent objects.
         pub keys: usize,
         /// The value; `None` if the path did not exist.
         pub value: Option<Value>,
@@ -97,7 +98,8 @@ crate::record! {
 }
 
 impl FleetChangedProperty {
-    /// A property that the change has skipped. No property has version 0, so it counts as superseded, also in earlier releases.
+    /// Creates the record of a property that the change has skipped, with version 0 as a sentinel. No stored property
+    /// has that version, so every release treats the skipped property as superseded.
     pub(crate) fn skipped(path: Path) -> Self {
         Self { path, left: PropertyAfterChange::Desired(Version::new(0)), before: None }
     }
@@ -111,7 +113,7 @@ impl FleetChangedProperty {
 }
 
 impl FleetChangeAction {
-    /// Approximate size of the work for admission, in bytes.
+    /// Approximate size of the action in bytes, as charged to the admission budget.
     pub fn size_bytes(&self) -> usize {
         let value = |value: &Option<Value>| value.as_ref().map_or(0, crate::json::compact_len);
         match self {
@@ -165,7 +167,8 @@ pub(crate) fn undo_patch<S: PropertyMetadata>(
     patch
 }
 
-/// Moves the leaves for which `is_skipped` holds from a merge patch to `skipped`. `None`: nothing is left of the patch.
+/// Removes from a merge patch the leaves for which `is_skipped` holds, and appends their paths to `skipped`. Returns
+/// the rest of the patch, or `None` if nothing is left.
 pub(crate) fn without_skipped(
     patch: Value,
     at: &Path,

@@ -30,9 +30,10 @@ crate::record! {
     pub struct Author {
         /// Name of the admin token.
         pub token: Option<Box<str>>,
-        /// Id of the change of many twins that the token or policy began.
+        /// Id of the change of many twins that made the write, if one did. `token` or `policy` then names who started
+        /// that change.
         pub change: Option<Box<str>> = None,
-        /// For a token of the console, name of the admin token that it was derived from.
+        /// If `token` is a console token: the name of the admin token that it was derived from.
         pub parent: Option<Box<str>> = None,
         /// Name of the policy that signed a request of Azure's service REST.
         pub policy: Option<Box<str>> = None,
@@ -42,7 +43,7 @@ crate::record! {
         pub certificate: Option<Bytes> = None,
         /// Name of the rule that made the change.
         pub rule: Option<Box<str>> = None,
-        /// Name of the gateway on which the change was made, as an edit in the store.
+        /// Name of the gateway on whose box the change was made as a local edit.
         pub gateway: Option<Box<str>> = None,
         /// Name of the behaviour that made the change.
         pub behaviour: Option<Box<str>> = None,
@@ -50,7 +51,8 @@ crate::record! {
         pub person: Option<Box<str>> = None,
         /// Names of the templates that gave a new twin its values.
         pub template: Option<Box<str>> = None,
-        /// The author has the scope `operate`, or the change only copies another twin's values.
+        /// Whether the write may set the tags that templates reserve for operators. True if the author has the scope
+        /// `operate`, or if the write only copies another twin's values.
         pub may_operate: bool = false,
     }
 }

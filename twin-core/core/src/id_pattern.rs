@@ -33,7 +33,7 @@ impl IdPattern {
         self.0.contains(SITE)
     }
 
-    /// Is this a pattern for the twins of boxes?
+    /// Does the pattern select the twins of boxes, whose ids have the form `NAME@SITE`?
     pub fn is_for_boxes(&self) -> bool {
         self.0.ends_with("@{site}")
     }
@@ -90,7 +90,8 @@ impl IdPattern {
     }
 }
 
-/// Can a template with this pattern, or with none, select the id? A box's twin needs a pattern for boxes, since its `desired` holds the maps.
+/// Can a template with this id pattern (or without a pattern) select the twin? Never true for the placeholder of a
+/// moving device. A box's twin is selected only by a pattern for boxes, since its `desired` holds the agent's maps.
 pub fn selects(pattern: Option<&IdPattern>, id: &TwinId, site: &SiteId) -> bool {
     !id.is_move_placeholder()
         && id.is_of_box_in(site) == pattern.is_some_and(IdPattern::is_for_boxes)

@@ -37,8 +37,8 @@ pub const STRING_BYTES_MAX: usize = 8 * 1024;
 /// Largest magnitude of an integer, so that every integer is exact in a double and in JavaScript.
 pub const INTEGER_MAX: i64 = 1 << 52;
 /// Most tree nodes (object members and array elements, at any depth) in a section. Bounds the metadata, and the memory
-/// of cluster nodes and of gateways, which hold their devices' `desired` as a tree. Two bytes of JSON can take 50 bytes
-/// in a tree, and a page of results has a thousand twins.
+/// of cluster nodes and of gateways, which hold their devices' `desired` as a tree. The limits in bytes are not enough
+/// for that: two bytes of JSON can take 50 bytes in a tree, and a page of results has a thousand twins.
 pub const NODES_MAX: usize = 1024;
 
 /// Largest payload of a method call to a gateway, and of a gateway's events and method responses.
@@ -53,9 +53,11 @@ pub const LARGE_EVENT_BYTES: usize = 128 * 1024;
 pub const CALL_BYTES_MAX: usize = 128 * 1024;
 /// Longest reason for an offline device or an unknown value: one line on a screen.
 pub const AVAILABILITY_REASON_BYTES_MAX: usize = 200;
-/// Longest name of a part that several offline devices share, which also names their alarm.
+/// Longest name of a failed component, such as a bus, that has taken several devices offline. The name also identifies
+/// their shared alarm.
 pub const AVAILABILITY_CAUSE_BYTES_MAX: usize = 96;
-/// Most unknown values that a twin lists. A device with more has an obvious fault.
+/// Most reported properties that a twin lists as having no valid value. A device with more is obviously faulty, so a
+/// complete list is not needed.
 pub const UNKNOWN_VALUES_MAX: usize = 32;
 /// Most availability declarations in one request.
 pub const DECLARATIONS_MAX: usize = 512;
@@ -78,8 +80,8 @@ pub const TOMBSTONES_MAX: usize = 256;
 /// Most bytes of the keys in tombstones, so that long keys cannot make the `desired` row much larger than the section.
 pub const TOMBSTONES_BYTES_MAX: usize = 8 * 1024;
 
-/// Most bytes of the paths that may be written while a restore holds a device: enough for more than a thousand
-/// properties.
+/// Most bytes for the paths of `desired` that are written while a restore holds a device, which means that the device
+/// keeps its newer values instead of getting the backup's. Enough for more than a thousand properties.
 pub const HELD_WRITES_BYTES_MAX: usize = 32 * 1024;
 /// Most rejections stored per twin. The oldest is evicted first.
 pub const REJECTIONS_MAX: usize = 16;
@@ -105,9 +107,9 @@ pub const ALARM_RESERVE_PART: u64 = 16;
 /// Most method calls per twin that are waiting for a response.
 pub const OPEN_CALLS_MAX: usize = 8;
 
-/// Time without a session after which a gateway's devices may be taken over by other gateways. A device that a gateway
-/// has heard within this time also counts as in its range. Longer than a restart of a node or a box, and short enough
-/// that nobody drives to the store.
+/// Time without a session after which a gateway's devices may be taken over by other gateways. A gateway also considers
+/// a device to be in its range for this long after the device's last message. Longer than a restart of a node or a box,
+/// and short enough that the takeover happens before anyone is sent to repair the gateway.
 pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
 
 /// Retry delay of a takeover that waits for another gateway's backlog. Short compared with the interval of heartbeats,
@@ -116,9 +118,9 @@ pub const TAKEOVER_RETRY_MS: u64 = 1000;
 
 /// Longest idempotency key: a UUID has 36 characters.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
-/// Most idempotency keys that a twin stores for changes, and separately for method calls. This bounds the requests
-/// whose outcome clients can be unsure of at one time. Each takes about 100 bytes in the head row, which reports do not
-/// write.
+/// Most idempotency keys that a twin stores for changes, and separately for method calls. This bounds the number of
+/// requests per twin that clients can safely retry at one time. Each key takes about 100 bytes in the head row, which
+/// reports do not write.
 pub const IDEMPOTENCY_KEYS_MAX: usize = 8;
 /// Largest response payload, in bytes, that is stored for retries of a method call with an idempotency key. Of a larger
 /// response only the status is stored. Up to eight are in the head row, which reports do not write.
@@ -127,7 +129,7 @@ pub const CALL_ANSWER_KEPT_BYTES_MAX: usize = 1024;
 /// nodes restart, and short enough that a twin rarely gets eight changes within it.
 pub const IDEMPOTENCY_KEPT_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// Default budget of a node's grains, in bytes: some 100,000 twins.
+/// Default memory budget of a node's grains, in bytes: enough for about 100,000 twins.
 pub const GRAIN_BYTES_MAX: u64 = 160 * 1024 * 1024;
 /// Memory of a grain besides its twin: its state, its lock, and its slot in a table that is partly empty.
 pub const GRAIN_OVERHEAD_BYTES: usize = 256;
@@ -147,7 +149,8 @@ pub const TURNS_MAX: usize = 64;
 pub const TURNS_BYTES_MAX: usize = 96 * 1024;
 /// Most twins in a transaction, since all of their grains must be locked at the same time.
 pub const TRANSACTION_TWINS_MAX: usize = 32;
-/// Most bytes that a transaction writes, with its histories and its items for sinks. They are one entry of the log.
+/// Most bytes that a transaction writes, including its twins' history rows and the items that it queues for sinks. All
+/// of it must fit into one log entry.
 pub const TRANSACTION_BYTES_MAX: usize = 512 * 1024;
 // With the keys of its rows, a transaction is no larger than the largest event, which fits into an entry.
 const _: () = assert!(TRANSACTION_BYTES_MAX + TRANSACTION_TWINS_MAX * 4 * 1024 <= EVENT_BYTES_MAX);
@@ -155,13 +158,14 @@ const _: () = assert!(TRANSACTION_BYTES_MAX + TRANSACTION_TWINS_MAX * 4 * 1024 <
 /// Most bytes of a twin's record of the properties that were written while changes were open: several hundred paths.
 pub const LATER_WRITES_BYTES_MAX: usize = 8 * 1024;
 
-/// Byte that is prepended to a token of scope `edit` before hashing. It never occurs in UTF-8, so the hash matches no
-/// token that a node checks.
+/// Byte that is prepended to a token of scope `edit` before hashing. The byte never occurs in UTF-8, so the hash
+/// differs from that of every token text. Thus no node, even of an earlier release, accepts an edit token as an admin
+/// token.
 pub const EDIT_TOKEN_HASH_PREFIX: u8 = 0xfe;
 
 /// Longest id of an AWS job. AWS's limit.
 pub const JOB_ID_BYTES_MAX: usize = 64;
-/// Group credentials of a cluster. A login may be checked against each of them.
+/// Most group credentials in a cluster. Small, since a device's login may be checked against each of them.
 pub const GROUP_CREDENTIALS_MAX: usize = 8;
-/// Sites that one group credential may name: twice a large chain's stores.
+/// Most sites that one group credential may name: twice as many as a large retail chain has stores.
 pub const GROUP_CREDENTIAL_SITES_MAX: usize = 1000;

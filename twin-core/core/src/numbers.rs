@@ -50,7 +50,8 @@ number!(
     u64
 );
 number!(
-    /// The number of a committed attachment. It increases per twin, and the highest is current. 0 means never attached.
+    /// The number of a committed attachment. It increases per twin, and the highest is current. 0 stands for no
+    /// attachment.
     AttachmentNo,
     u64
 );
@@ -76,7 +77,8 @@ number!(
     u64
 );
 number!(
-    /// The floor of a twin's home slot. All counters of a recreated twin start above it.
+    /// The number above which all counters of a new twin start. Deleting a twin raises the floor of its id's slot, so
+    /// that a recreated twin reuses no number.
     Floor,
     u64
 );
@@ -92,7 +94,8 @@ number!(
     u32
 );
 number!(
-    /// Wall-clock time in milliseconds since the Unix epoch. Informational only: no decision depends on it.
+    /// Wall-clock time in milliseconds since the Unix epoch. The clock may jump, so it never decides the order of
+    /// changes.
     WallTime,
     i64
 );
@@ -152,8 +155,8 @@ impl fmt::Debug for OutboxId {
     }
 }
 
-/// Orders all owners of a twin: by site epoch, then lineage, then Raft term. Receivers refuse an owner with a lower
-/// order.
+/// A fencing token for the leader that owns a twin. Tokens compare by site epoch, then lineage, then Raft term.
+/// Receivers refuse a leader with a lower token than one they have seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OwnerOrder {
     /// Increases with each move of the site.

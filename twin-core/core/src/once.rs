@@ -10,11 +10,11 @@
 //! [`IDEMPOTENCY_KEPT_MIN`](crate::limits::IDEMPOTENCY_KEPT_MIN). Until then the new request is refused with a retry
 //! delay.
 //!
-//! Ages do not use the wall clock. A record names the owner that created it, and the time by that owner's monotonic
-//! clock. The same owner can subtract. Another owner knows only that the record predates its own ownership, and counts
-//! from the start of that. So a restart or a move can extend a key's retention, but never shorten it. The grain does
-//! not count the age: its count would restart with each activation, so a client whose retry activates the grain would
-//! never see a key expire.
+//! Ages do not use the wall clock. A record names the owner (the cell's leader) that created it, and the time by that
+//! owner's monotonic clock. The same owner can compute the exact age. A later owner knows only that the record predates
+//! its own leadership, and counts the age from the start of that leadership. So a restart or a move can extend a key's
+//! retention, but never shorten it. The grain does not count the age: its count would restart with each activation, so
+//! a client whose retry activates the grain would never see a key expire.
 //!
 //! **Method calls** are recorded with their number when they are opened, before they are sent. The device's answer is
 //! added when they are closed. A retry gets what is recorded, and never causes a second call. A call that reached no

@@ -13,7 +13,7 @@ use crate::value::Value;
 /// A payload. In frames and rows it is serialized as a [`Value`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Payload {
-    /// No payload was given. A program that does not know this case treats it as `null`.
+    /// No payload was given. It converts and serializes to `null`, so it deserializes as an explicit `null`.
     #[default]
     Empty,
     /// A parsed value, as gateway programs use it.

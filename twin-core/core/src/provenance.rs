@@ -4,13 +4,13 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ReportOrigin {
-    /// The device itself. Only such a report counts as activity, and ends a silence.
+    /// The device itself. The report counts as evidence that the device is alive.
     #[default]
     Device,
     /// A third party's notice about the device, such as a will or a bridge's `offline`.
     Notice,
-    /// A cached value of unknown age, such as a retained MQTT message. Fills only properties that the twin lacks and that are not
-    /// known to be faulty, ends no rule, and reaches neither series nor sinks.
+    /// A cached value of unknown age, such as a retained MQTT message. It sets only properties that the twin lacks and
+    /// that are not known to be faulty. It clears no rule's alarm, and reaches neither series nor sinks.
     Retained,
     /// A late reading with its own timestamp, older than the property's newest. It fills series, reaches sinks, and may
     /// raise an alarm, but changes no property and ends no alarm. It is not sent to a node of an earlier release, and

@@ -30,8 +30,8 @@ use crate::rows::{HeadRow, HomeRow, HotRow, RowError, RowKind, decode, encode};
 /// The distance between the numbers of consecutive lineages: more than a twin's counters reach in years.
 pub const LINEAGE_SPAN: u64 = 1 << 32;
 
-/// How far the version of `desired` jumps above a version that an earlier restore of the same backup has issued. A box
-/// detects the restore by this jump.
+/// The gap by which the version of `desired` skips ahead if a gateway has a version that an earlier restore of the same
+/// backup issued. The agent detects a restore by a jump of at least this size.
 pub const RESYNC_SPAN: u64 = 1 << 12;
 
 /// Most lineages that one raise may skip. After a thousand such recoveries, all numbers are still exact integers in
@@ -151,12 +151,14 @@ impl CounterRaise {
         head.tags.raise(self);
         head.delivered = Version::default();
         head.acked = Version::default();
-        // `Polled` vouches for the values that the gateway has sent, and the restore may have lost the latest of them.
+        // Drop the state `Polled`. It confirms the values that the gateway has sent, but the restore may have lost the
+        // latest of them.
         head.availability.take_if(|stored| stored.declared.state == Some(AvailabilityState::Polled));
         head.last_call = CallNo::new(self.number(head.last_call.get()));
         // The callers that waited for the open calls are gone.
         head.open_calls.clear();
-        // A gateway's declaration numbers are valid for one run, and it may have restarted since the backup.
+        // A gateway's declaration numbers start again when it restarts, which it may have done since the backup. Number
+        // 0 lets the next declaration replace this one.
         if let Some(availability) = &mut head.availability {
             availability.number = 0;
         }

@@ -196,7 +196,7 @@ impl PackedReport {
         Self { paths: paths.into(), ops: ops.into_boxed_slice().into(), provenance: Provenance::default() }
     }
 
-    /// The paths of its operations, in their order.
+    /// The paths of the report's operations, in order.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         let mut cursor = self.cursor();
         std::iter::from_fn(move || Some(cursor.next_op()?.0))

@@ -9,14 +9,14 @@ use crate::numbers::WallTime;
 use crate::value::Members;
 
 crate::record! {
-    /// A site's tags and time zone. They are in the registry, so every node has those of all sites.
+    /// A site's tags and time zone. Profiles are stored in the registry, so every node has the profiles of all sites.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct SiteProfile {
         /// Strings, numbers and booleans by name.
         pub tags: Members,
         /// The name in the IANA database; `None`: the site has no zone of its own, and uses UTC.
         pub time_zone: Option<String>,
-        /// The revision of the definitions that the profile's latest edit created.
+        /// The revision of the cluster's definitions at which this profile was last edited.
         pub revision: u64,
         /// The idempotency keys of the latest edits.
         pub keys: Vec<String>,
@@ -30,9 +30,10 @@ crate::record! {
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct SiteCalendar {
-        /// The members `opens`, `closed`, `off`, `archived` and `fromFolder` that are set, as text.
+        /// The calendar's settings as text, by name: `opens`, `closed`, `off`, `archived` and `fromFolder`. Unset ones
+        /// are absent.
         pub settings: BTreeMap<String, String>,
-        /// The periods given by these settings, and the past periods of earlier settings.
+        /// The closures that follow from `settings`, and past closures from earlier settings.
         pub closures: Vec<Closure>,
     }
 }
@@ -46,7 +47,7 @@ crate::record! {
         pub time: Range<WallTime>,
         /// The site has not opened yet.
         pub is_planned: bool,
-        /// The devices whose alarms notify nobody: a condition, or [`Self::ALL`].
+        /// The devices whose alarms send no notifications during the closure: a query condition, or [`Self::ALL`].
         pub off: Option<String>,
         /// The name of the person or token that set the closure.
         pub by: String,
@@ -73,7 +74,7 @@ pub enum SiteReach {
     All,
     /// One site.
     Site(SiteId),
-    /// No site, or several.
+    /// A set of sites, which may be empty. A single site is normally [`Self::Site`].
     Group(SiteGroup),
 }
 

@@ -56,7 +56,7 @@ pub struct Twin {
 /// The inputs that a step needs from outside the twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepContext {
-    /// The node's wall clock, used only for timestamps.
+    /// The current time by the node's wall clock. It never decides the order of changes.
     pub now: WallTime,
     /// All counters of a twin that is created in this step start above this floor.
     pub floor: Floor,
@@ -107,7 +107,7 @@ struct CommandEffect {
     events: Vec<TwinEventKind>,
     credentials: Option<Box<DeviceCredentials>>,
     will: Option<StoredWillUpdate>,
-    /// Changed sections; the rest of the entry is filled in with the step.
+    /// The history entry, with only its section diffs set. `Twin::step_of` adds the version and the time.
     history: Option<Box<HistoryEntry>>,
 }
 
@@ -142,12 +142,12 @@ impl Twin {
         self.existing.is_some()
     }
 
-    /// The site that it is in, if it exists.
+    /// The twin's site; `None` if the twin does not exist.
     pub fn site(&self) -> Option<&SiteId> {
         self.existing.as_deref().map(ExistingTwin::site)
     }
 
-    /// The version of its tags, if it exists.
+    /// The version of the twin's tags; `None` if the twin does not exist.
     pub fn tags_version(&self) -> Option<Version> {
         self.existing.as_deref().map(|existing| existing.head.tags.version())
     }
@@ -199,7 +199,7 @@ impl Twin {
         self.step_of(effect, context)
     }
 
-    /// Carries out any command, with or without an idempotency key. `time` is called only for one with a key.
+    /// Carries out any command, with or without an idempotency key. `time` is called only if the command has a key.
     pub(crate) fn run(
         &mut self,
         command: TwinCommand,

@@ -153,7 +153,8 @@ impl TwinView {
         Ok(self.open()?.incarnation())
     }
 
-    /// The current attachment number, or 0 if this incarnation of the twin was never attached.
+    /// The number of the latest attachment. Before the first attachment, the base above which this incarnation's
+    /// numbers start.
     pub fn attachment(&self) -> Result<AttachmentNo, ViewError> {
         Ok(AttachmentNo::new(self.parts()?.attachment))
     }

@@ -20,7 +20,7 @@ pub fn fingerprint(value: Option<Scalar<'_>>) -> u32 {
     match value {
         Some(Scalar::Integer(number)) => of_number(number as f64),
         Some(Scalar::Float(number)) => of_number(number),
-        // FNV-1a. A collision costs one read.
+        // FNV-1a. A hash collision only makes the query read one twin that does not match.
         Some(Scalar::Text(text)) => {
             text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) >> 1
         }

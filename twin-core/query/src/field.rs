@@ -51,13 +51,15 @@ pub enum TwinField {
     IotEdge,
     /// A part of a section.
     Section(SectionKind, SectionPart),
-    /// The convergence state of a property of `desired`, by name. Missing if the property is not desired.
+    /// The name of the convergence state of a property of `desired`, such as `applied`. Missing if `desired` lacks the
+    /// property.
     Convergence(Path),
     /// The model that the device has announced.
     ModelId,
     /// The back office's reason for enabling or disabling the device.
     StatusReason,
-    /// Whether a restore holds the device's desired values.
+    /// Whether the device is held after a restore, so that it keeps the desired values that it received after the
+    /// backup.
     Held,
     /// The id and all tag values in lower case, one per line.
     SearchText,
@@ -76,7 +78,7 @@ pub enum AvailabilityField {
     Since,
     /// Why the device is offline.
     Reason,
-    /// The failed part that the device shares with others.
+    /// The failed component, such as a bus, that the device shares with other devices.
     Cause,
     /// The properties without a valid value: an object of reasons by JSON pointer.
     Unknown,
@@ -97,7 +99,7 @@ pub enum JobField {
     StartedAt,
     /// When the job ended.
     EndedAt,
-    /// The later of its start and its end.
+    /// The later of the job's start and end times.
     UpdatedAt,
     /// The status with which the device answered a method call.
     MethodStatus,

@@ -237,7 +237,7 @@ impl QueryParser {
         let mut fields = vec![self.field()?];
         while self.symbol(",") {
             let field = self.field()?;
-            // A repeated field changes no group, but would be stored again in each.
+            // Skip a repeated field: it does not affect the grouping, but each group would store its value again.
             if !fields.contains(&field) {
                 fields.push(field);
             }
@@ -263,7 +263,7 @@ impl QueryParser {
             if !is_descending {
                 self.keyword("ASC");
             }
-            // A repeated key decides nothing, but would be stored again with each row.
+            // Skip a repeated sort key: it does not affect the order, but each row would store its value again.
             if orders.iter().all(|earlier| source(earlier.by) != source(by)) {
                 orders.push(SortOrder { by, is_descending });
             }

@@ -37,7 +37,7 @@ pub(crate) struct PositionedToken {
     pub(crate) is_signed: bool,
 }
 
-/// Longest first, since one symbol may be a prefix of another.
+/// The operators and punctuation, longest first, since one symbol may be a prefix of another.
 const SYMBOLS: [&str; 17] = ["!=", "<>", "<=", ">=", "=", "<", ">", "+", "-", "/", "%", "*", ",", "(", ")", "[", "]"];
 
 /// Splits a text into tokens, the last of which is [`QueryToken::End`].

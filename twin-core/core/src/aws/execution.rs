@@ -71,7 +71,7 @@ pub struct JobExecution {
     pub started_at: Option<i64>,
     /// When the execution last changed.
     pub updated_at: i64,
-    /// The desired property, which a success reports unchanged.
+    /// The job as `desired` holds it. On success it is copied to `reported`.
     job: Value,
 }
 
@@ -90,7 +90,7 @@ impl JobExecution {
         });
         let text = |name| stored?.get(name)?.as_str();
         let number = |name| integer(stored?, name);
-        // Convergence counts a reported job as applied, so such a job must not run again.
+        // If `reported` has the same job, convergence counts it as applied, so it has succeeded and must not run again.
         let status = if reported.get(&job_path()).as_ref() == Some(&job) {
             JobStatus::Succeeded
         } else {
@@ -149,7 +149,8 @@ impl JobExecution {
         Value::Object(patch)
     }
 
-    /// The path and reason of the rejection that a failed or refused job amounts to.
+    /// If the job has failed or was rejected: the path and reason under which that is stored as a rejection of
+    /// `desired`.
     pub(crate) fn rejection(&self) -> Option<(Path, String)> {
         if !matches!(self.status, JobStatus::Failed | JobStatus::Rejected) {
             return None;

@@ -66,7 +66,8 @@ pub enum CommandAnswer {
         desired_version: Version,
         /// The newer attachment, if one has since taken the device from this stay.
         lost_to: Option<Box<LatestAttachment>>,
-        /// In a takeover, the age of the twin's latest reading, in milliseconds. The new stay's older reports are outdated.
+        /// In a takeover from another gateway: the age of the twin's latest reading, in milliseconds. Reports of the
+        /// new stay that are older than this are outdated.
         reading_age_ms: Option<u64>,
     },
     /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).

@@ -24,7 +24,8 @@ crate::record! {
         /// Whether the device is held. Must stay the first field, since [`StoredTwin`](crate::view::StoredTwin) reads
         /// it in place.
         is_held: bool,
-        /// A gateway with a higher version than this is held; `None` if no gateway is to be held.
+        /// A gateway that attaches with a version of `desired` above this one is held; `None` if no gateway is to be
+        /// held.
         holds_above: Option<Version>,
         /// The properties written since the restore, each with the version of its last write.
         written: Vec<Tombstone>,
@@ -39,7 +40,8 @@ impl Desired {
     /// Raises the section for a new lineage. All versions of older lineages end up below the delta floor.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         let holds_above = (raise.holds_desired() == Some(true)).then(|| self.section.version());
-        // The backup may have been taken during a hold.
+        // If the backup was taken during an earlier restore's hold, continue that hold, unless this restore turns holds
+        // off.
         let earlier = self
             .restored
             .take()
@@ -47,7 +49,8 @@ impl Desired {
         let restored =
             earlier.map_or(Restored { is_held: false, holds_above, written: Vec::new() }, |earlier| *earlier);
         self.restored = Some(Box::new(Restored { is_held: false, ..restored }));
-        // The device may have run this job, and later ones, since the backup. A removal breaks no document rule.
+        // Remove the AWS job: the device may have run it, and later jobs, since the backup. The result can be ignored,
+        // since a removal breaks no document rule.
         let job = Op::Remove { path: Path::from_keys([crate::aws::JOB]) };
         drop(self.section.apply(vec![job], self.section.updated()));
         self.section.raise(raise);
@@ -66,8 +69,8 @@ impl Desired {
         self.restored.as_ref().is_some_and(|restored| restored.is_held)
     }
 
-    /// The section after an attach by a gateway that has version `knows`; `None` if it is unchanged. `is_first`: the
-    /// twin has no mark for the gateway.
+    /// Returns the section as it is after an attach by a gateway that has version `knows`; `None` if it is unchanged.
+    /// `is_first` says that the twin has no mark for this gateway yet.
     pub(crate) fn after_attach(&self, knows: Version, is_first: bool) -> Option<Self> {
         let version = self.section.version();
         let is_unseen = self.restored.is_some() && !self.is_held();
@@ -87,8 +90,8 @@ impl Desired {
         }
         if let Some(restored) = next.restored.as_mut().filter(|_| holds) {
             restored.is_held = true;
-            // The device's former gateways have older copies, which must not be held if the device returns to one of
-            // them.
+            // Raise the threshold to just below this gateway's version. The device's former gateways have older copies,
+            // which must not be held if the device returns to one of them.
             if lineage(knows) < lineage(version) {
                 restored.holds_above = Some(Version::new(knows.get() - 1));
             }
@@ -104,7 +107,8 @@ impl Desired {
         Some(next)
     }
 
-    /// Ends the hold, or prevents it. Returns the operations for a gateway that was held.
+    /// Ends the hold, or prevents a later attach from starting one. If the device was held, returns the snapshot to
+    /// send to its gateway.
     pub(crate) fn release(&mut self) -> Option<Vec<Op>> {
         let restored = self.restored.as_mut()?;
         if !restored.is_held {

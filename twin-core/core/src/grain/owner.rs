@@ -75,7 +75,8 @@ pub trait OwningCell: Send + Sync + 'static {
     /// session not serve the device? Called on an attach, for the gateway that holds the latest attachment.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId) -> bool;
 
-    /// May `holder` still have reports from an outage, which `taker` has to wait for before it takes a device over?
+    /// May the gateway `holder`, which serves a device, still have queued reports from an outage? If so, `taker` must
+    /// wait for them before it takes the device over.
     fn awaits_backlog(&self, _holder: &GatewayId, _taker: &GatewayId) -> bool {
         false
     }
@@ -86,8 +87,8 @@ pub trait OwningCell: Send + Sync + 'static {
         None
     }
 
-    /// Is the id, which has no twin, [reserved](crate::reservation) for a site other than this one? `latest`: the
-    /// credentials that the grain last submitted for commit, which may not be applied yet.
+    /// Is this id, whose twin does not exist, [reserved](crate::reservation) for a site other than `site`? `latest` is
+    /// the registration that the grain last submitted for commit, which may not be applied yet.
     fn is_reserved_against(
         &self,
         _twin: &TwinId,

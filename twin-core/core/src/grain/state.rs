@@ -239,7 +239,8 @@ impl GrainState {
         let command = match command {
             TwinCommand::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
                 Ok(command) => command,
-                // While the caller's site moves, its twins may be missing here.
+                // While the caller's site moves to another cell, its twins may be missing here. So prefer the refusal
+                // for the closed site to `NotFound`.
                 Err(refusal) => {
                     return TurnResult {
                         answer: Err(owner.closed(twin.id(), Some(&site)).unwrap_or(refusal)),

@@ -23,7 +23,7 @@ use crate::twin::Twin;
 pub enum TransactionOutcome {
     /// The answers of the twins, in the order of their commands.
     Committed(Vec<CommandAnswer>),
-    /// The first twin knows the idempotency key: the transaction was committed earlier.
+    /// The first twin has already recorded the idempotency key: the transaction was committed earlier.
     Replayed,
 }
 
@@ -93,7 +93,7 @@ impl Draft {
         let mut answers = Vec::with_capacity(guards.len());
         for (guard, (id, command)) in guards.iter().zip(commands) {
             let refused = |refusal| TransactionRefusal { twin: Some(id.clone()), refusal };
-            // The first twin decides the site. A command that is limited to a site makes this check itself.
+            // All twins must be in the first twin's site. An `InSite` command checks its twin's site itself.
             if let Some(site) = site
                 && guard.twin().and_then(Twin::site) != Some(site)
                 && !matches!(command, TwinCommand::InSite { .. })

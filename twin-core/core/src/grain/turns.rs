@@ -22,9 +22,9 @@ pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); LOCK
 /// Most grains that a caller locks ahead of running their commands.
 pub const LOCKED_GRAINS_MAX: usize = 16;
 
-/// The turns of a batch. A batch only ever *tries* to lock further grains ([`Grain::try_lock`](super::Grain::try_sit)),
-/// so two batches cannot deadlock. All locks are held until the changes are submitted to the owner, which keeps each
-/// twin's changes in order.
+/// The turns of a batch. A batch only ever *tries* to lock further grains
+/// ([`Grain::try_lock`](super::Grain::try_lock)), so two batches cannot deadlock. All locks are held until the changes
+/// are submitted to the owner, which keeps each twin's changes in order.
 pub struct TurnBatch<'a, O: OwningCell> {
     /// The locked grains, each with whether its turn changed something.
     guards: Vec<(GrainGuard, bool)>,
@@ -37,8 +37,8 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         Self { guards: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
     }
 
-    /// Does the batch hold no locks? If it holds some, a grain that could not be locked may be one that this batch has
-    /// locked.
+    /// Does the batch hold no locks? While it holds some, a failure to lock a grain may be caused by the batch's own
+    /// lock.
     pub fn is_empty(&self) -> bool {
         self.guards.is_empty()
     }

@@ -7,7 +7,8 @@ use crate::numbers::AttachmentNo;
 use crate::recovery::CounterRaise;
 
 crate::record! {
-    /// At most [`MARKS_MAX`] marks together with the current one, which the hot row holds.
+    /// The marks of a twin's other gateways. Together with the current gateway's mark, which is in the hot row, there
+    /// are at most [`MARKS_MAX`].
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct HighWaterMarks {
         /// The marks, in no order.
@@ -23,7 +24,7 @@ impl HighWaterMarks {
         self.others.iter().find(|mark| mark.gateway == *gateway)
     }
 
-    /// Did one of these gateways have the attachment just before this one?
+    /// Did one of these gateways hold the attachment immediately before `attachment`?
     pub(crate) fn precede(&self, attachment: AttachmentNo) -> bool {
         self.others.iter().any(|mark| mark.attachment.get() > 0 && mark.attachment.next() == attachment)
     }

@@ -41,7 +41,7 @@ impl<S: PropertyMetadata> Section<S> {
             Op::Replace { path, value: value @ Value::Object(_) } => ops_of_patch_at(path, value.clone()),
             op => vec![op.clone()],
         });
-        // A new version would make the device run an AWS job again.
+        // Leave out the AWS job: a new version of it would make the device run the job again.
         let mut again: Vec<Op> = set_leaves.filter(|op| sets_leaf(op) && !crate::aws::is_in_job(op.path())).collect();
         let version = self.version.next();
         let mut effective = self.apply(ops, now)?.unwrap_or_default();

@@ -3,10 +3,10 @@
 //! A stay attaches once. A compare-and-set on the last attachment number that the gateway saw keeps a long-delayed
 //! attach from taking the device away from the gateway that serves it now.
 //!
-//! A gateway that has lost its state, or replaced a broken one, has seen no number, and a device that only listens
-//! gives it no occasion to learn one. So a stay of the gateway's current boot needs no number if no other gateway
-//! serves the device ([`ExistingTwin::may_take_over`]). A stay of an earlier boot may be weeks old, so it never takes the
-//! device from another gateway, whatever number it saw.
+//! A gateway that has lost its state, or replaced a broken gateway, knows no attachment number, and would never learn
+//! one for a device that sends nothing. So a stay of the gateway's current boot needs no number if no other gateway
+//! serves the device ([`ExistingTwin::may_take_over`]). A stay of an earlier boot may be weeks old, so it never takes
+//! the device from another gateway, whatever number it saw.
 
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
@@ -24,7 +24,7 @@ use crate::rows::{ChangedRows, RowKind};
 /// A stay's request to attach the device.
 pub(super) struct AttachAttempt {
     pub(super) sender: MessageSender,
-    /// The last attachment number that its gateway saw.
+    /// The last attachment number that the stay's gateway saw.
     pub(super) saw: AttachmentNo,
     /// The stay was opened in the gateway's current boot.
     pub(super) is_new: bool,
@@ -60,8 +60,9 @@ impl Twin {
             return Err(Refusal::NotFound { twin: self.id.to_string() });
         }
         let mut existing = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
-        // Assume that the twin was missing from the backup, and hold the device's values. The exception is a version in
-        // this lineage up to the floor: that copy belongs to a twin deleted since the restore.
+        // If the latest restore holds devices, assume that the twin was missing from the backup, and let the device
+        // keep its values. The exception is a gateway whose version is in this lineage and at most the floor: its copy
+        // belongs to a twin that was deleted after the restore.
         let floor = context.floor.get();
         if attaching.knows.may_be_held
             && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
@@ -155,7 +156,8 @@ impl ExistingTwin {
         Ok(CommandEffect { answer: self.attached(attachment, reading_age_ms), events, ..CommandEffect::done(changed) })
     }
 
-    /// The age of the latest reading, for the gateway of the current mark. `None`: there is none, or the clock has been set back.
+    /// The age in milliseconds of the device's latest reading, to be sent to the gateway that has just attached. `None`
+    /// if there is no reading, or if the clock has been set back.
     fn reading_age_ms(&self, heard_at: WallTime, now: WallTime) -> Option<u64> {
         // Events need no attachment, so `heard_at` may come from an event of the gateway that takes over.
         let has_sent_events = self.hot.mark.as_ref()?.event_boot.get() > 0;

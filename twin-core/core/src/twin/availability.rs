@@ -30,7 +30,8 @@ impl Twin {
         self.existing.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
     }
 
-    /// The outbox of the latest attachment. A different outbox does not know which values this one has sent.
+    /// The id of the outbox that made the latest attachment. If it changes, the gateway no longer knows which values it
+    /// has sent.
     pub fn outbox(&self) -> Option<OutboxId> {
         Some(self.existing.as_deref()?.hot.mark.as_ref()?.outbox)
     }
@@ -54,8 +55,8 @@ impl Twin {
         }
     }
 
-    /// Like [`Self::evidence_age_ms`], for `lastActivityTime`. That also counts an MQTT device's own connection, but no other attach: a
-    /// restarting gateway attaches its dead devices too.
+    /// Like [`Self::evidence_age_ms`], but for `lastActivityTime`, which also counts the attach of a directly connected
+    /// MQTT device. Other attaches do not count, since a restarting gateway attaches its dead devices too.
     pub(super) fn activity_age_ms(&self, command: &TwinCommand) -> Option<u64> {
         match command {
             TwinCommand::Attach { sender, .. } => (sender.gateway.name.as_str() == MQTT_GATEWAY).then_some(0),
@@ -96,15 +97,18 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Availability { availability }))
     }
 
-    /// Marks the expired values as inherited, so that they stay unknown until they are reported again. Called before a
-    /// reset after which no gateway knows of them. Otherwise the twin would neither have nor list such a value, and
-    /// would silently drop out of the rules about it.
+    /// Marks the expired values as inherited, so that they stay listed as unknown until they are reported again. Call
+    /// this before resetting the availability if the next gateway will not know of them. Otherwise an expired value
+    /// would be neither reported nor listed as unknown, and the rules that read it would silently stop covering the
+    /// twin.
     pub(super) fn inherit_expired_values(&mut self) {
         let unknown = self.head.availability.iter_mut().flat_map(|stored| &mut stored.declared.unknown);
         unknown.filter(|value| value.is_expired).for_each(|value| INHERITED.clone_into(&mut value.reason));
     }
 
-    /// Ends the declaration of an attachment. With `keeps_faults`, its faults hold until the next declaration or the next evidence.
+    /// Discards the declared availability when its attachment ends, except for inherited unknown values. With
+    /// `keeps_faults`, an offline state and all unknown values remain until the next declaration, or the next evidence
+    /// that the device is alive.
     pub(super) fn reset_availability(&mut self, keeps_faults: bool, changed: &mut ChangedRows) {
         let Some(mut stored) = self.head.availability.take() else { return };
         changed.insert(RowKind::Head);
@@ -168,7 +172,8 @@ impl ExistingTwin {
         }
     }
 
-    /// May a retained value be stored? Only where the twin has no value, and knows of no fault.
+    /// May this operation of a retained report be applied? Only if it removes nothing, overwrites no reported value,
+    /// and touches no property that is listed as unknown.
     pub(super) fn accepts_retained(&self, op: &Op) -> bool {
         let path = op.path();
         let scalar =

@@ -16,7 +16,8 @@ const CALLS_RETRY_AFTER_MS: u64 = 1000;
 impl ExistingTwin {
     pub(super) fn call(&mut self, method: String, payload: &Payload) -> Result<CommandEffect, Refusal> {
         check_name(&method, "method")?;
-        // Check only the largest limit here. The gateway's own limit is known where the call is sent.
+        // Check only the limit for MQTT devices, which is the largest. The smaller limit for gateways is checked where
+        // the call is sent.
         payload.check_within("method call", CALL_BYTES_MAX)?;
         let Some(gateway) = self.gateway().cloned() else {
             return Err(Refusal::NotConnected { message: "no gateway currently serves the device".to_owned() });

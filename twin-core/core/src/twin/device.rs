@@ -202,7 +202,7 @@ impl ExistingTwin {
         }
         check_name(&name, "event")?;
         payload.check_within("event", EVENT_BYTES_MAX)?;
-        // A step's events are committed only together with a row.
+        // Mark the hot row as changed, since a step's events are committed only if it changes something.
         Ok(CommandEffect::done(RowKind::Hot).event(TwinEventKind::Event { name, payload }))
     }
 

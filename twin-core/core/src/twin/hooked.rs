@@ -151,10 +151,10 @@ impl<'a> HookedTurn<'a> {
         self.twin.has_key(once)
     }
 
-    /// Records a new idempotency key in the turn's entry, as one of the twin's keys for changes.
+    /// Records a new idempotency key in the turn's entry. It counts against the twin's limit of keys for changes.
     ///
     /// # Errors
-    /// All keys are in use, or the twin does not exist. Nothing has changed then.
+    /// The limit of keys is reached, or the twin does not exist. Nothing has changed then.
     pub fn record_key(&mut self, once: KeyedChange) -> Result<(), Refusal> {
         self.twin.record_key(once, (self.time)())?;
         self.step.changed.insert(RowKind::Head);
@@ -171,7 +171,8 @@ impl<'a> HookedTurn<'a> {
         author: Author,
         check: Option<WriteCheck<'_>>,
     ) -> Result<(), Refusal> {
-        // Whoever reaches one site can trigger rules, behaviours and edits.
+        // A hook must not set an AWS job, since a caller who is limited to one site can trigger rules, behaviours and
+        // edits.
         if crate::aws::is_job_written(self.twin.desired(), &Path::root(), &patch) {
             return Err(crate::aws::refuse_job());
         }
@@ -182,7 +183,8 @@ impl<'a> HookedTurn<'a> {
         self.add(step)
     }
 
-    /// Merges a patch like [`Self::patch_desired`], as if before all open changes began: their later waves overwrite it.
+    /// Merges a patch like [`Self::patch_desired`], but does not record it as a later write. So the remaining waves of
+    /// open changes of many twins still overwrite it.
     pub fn patch_desired_before_changes(
         &mut self,
         patch: Value,
@@ -213,8 +215,8 @@ impl<'a> HookedTurn<'a> {
         self.context.open_changes = (self.open_changes)();
         let step = self.checked_step(command, Some(check)).by(&author);
         self.add(step)?;
-        // A template's defaults must not overwrite the values of a device that a restore holds, so forget them as
-        // writes.
+        // A template's defaults must not overwrite the values of a device that a restore holds. So clear the hold's
+        // list of written properties, which would be sent to the device.
         if let Some(existing) = self.twin.existing.as_deref_mut().filter(|existing| existing.desired.is_held()) {
             existing.desired.hold_all(true);
         }

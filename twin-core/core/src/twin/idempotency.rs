@@ -30,7 +30,8 @@ impl Twin {
         Ok(self.existing()?.remembered(&self.id, &once.key, once.fingerprint)?.is_some())
     }
 
-    /// Records a new key among those of changes. The head row must then be written.
+    /// Records a new idempotency key, which counts against the limit for changes. The caller must mark the head row as
+    /// changed.
     pub(super) fn record_key(&mut self, once: KeyedChange, time: OwnerTime) -> Result<(), Refusal> {
         self.existing()?.check_room_for_key(&self.id, false, time)?;
         self.existing_mut()?.remember(once.key, once.fingerprint, false, None, time);
@@ -118,8 +119,8 @@ impl ExistingTwin {
         Err(Refusal::KeysUsedUp { keys: IDEMPOTENCY_KEYS_MAX as u64, of, retry_after_ms })
     }
 
-    /// Records an idempotency key, in place of the oldest if there are too many, which
-    /// [`ExistingTwin::check_room_for_key`] allowed.
+    /// Records an idempotency key. At the limit it evicts the oldest key of the same kind, so
+    /// [`ExistingTwin::check_room_for_key`] must have succeeded first.
     fn remember(
         &mut self,
         key: IdempotencyKey,

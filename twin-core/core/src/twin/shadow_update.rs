@@ -109,7 +109,8 @@ impl ExistingTwin {
     fn follow_job(&mut self, reported: &Reported, effect: &mut CommandEffect) {
         let Some(job) = JobExecution::read(self.desired.section(), reported) else { return };
         let version = job.written;
-        // A gateway or an Azure device resumes from the delivered version, and would skip changes if another client raised it.
+        // Do not raise `delivered` if a gateway or an Azure device resumes from it: that receiver would skip changes
+        // that it has not got.
         let is_resumed_from =
             self.head.listens != 0 || self.gateway().is_some_and(|gateway| gateway.name.as_str() != MQTT_GATEWAY);
         if job.status != JobStatus::Queued && !is_resumed_from && self.head.delivered < version {

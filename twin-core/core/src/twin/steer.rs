@@ -149,7 +149,8 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
-    /// Ends a restore's hold. This does not count as a write, so it supersedes no change of many twins.
+    /// Ends the hold that lets a device keep its newer `desired` after a restore. This is not recorded as a later
+    /// write, so open changes of many twins still apply to the twin.
     pub(super) fn release(&mut self) -> CommandEffect {
         if !self.desired.may_be_held() {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);

@@ -1,4 +1,5 @@
-//! No query takes more memory than a small multiple of the largest result, however much it repeats.
+//! Tests that a query's peak memory stays within a small multiple of the result size limit, even if the query repeats
+//! fields, names and sort keys many times.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -13,7 +14,8 @@ use crate::fleet::{Twin, answer, json, query};
 /// Peak memory allowed: the rows kept so far, one more row or the running aggregates, and a margin for one field and
 /// the parsed query.
 const PEAK_BYTES_MAX: u64 = 5 * ANSWER_BYTES_MAX as u64 / 2;
-/// Fields that are large as text, as JSON and as a tree, and two small ones.
+/// Fields to select: one each that is large as text, as escaped JSON and as a tree, all tags together, and two small
+/// ones.
 const FIELDS: [&str; 6] = ["tags.note", "tags.escaped", "tags.tree", "tags", "tags.n", "deviceId"];
 
 fn large_twins(count: usize) -> Vec<Twin> {
@@ -130,7 +132,8 @@ fn queries() -> impl Strategy<Value = String> {
         let grouped: Vec<&str> =
             items.iter().filter(|item| item.0.is_empty()).map(|item| item.1).chain([&*keys]).collect();
         match shape {
-            // The cluster ends a page after the row that fills it, so one row is what counts here.
+            // Unsorted rows are paged, and a page ends with the row that fills it. So only the size of one row matters
+            // here.
             0 => format!("SELECT TOP 1 {selected} FROM devices"),
             1 => format!("SELECT TOP {top} {selected} FROM devices ORDER BY {keys} DESC"),
             _ => format!("SELECT TOP {top} {selected} FROM devices GROUP BY {} ORDER BY {key}", grouped.join(",")),
