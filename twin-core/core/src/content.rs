@@ -201,7 +201,7 @@ mod tests {
     const ID: ContentId = ContentId::new([0xab; 32]);
 
     #[test]
-    fn names_are_found_in_urls_arrays_and_encodings() {
+    fn content_names_are_found_in_urls_arrays_and_messagepack() {
         let other = ContentId::new([1; 32]);
         let text = format!("http://lan/content/{ID}/a.mp4 content/{other}");
         assert_eq!(names_in(&text).collect::<Vec<_>>(), [ID, other]);

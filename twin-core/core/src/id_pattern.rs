@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_site_with_the_longer_id_is_a_rival_of_the_shorter_only() {
+    fn if_an_id_matches_two_sites_only_the_longer_site_id_is_a_rival() {
         let rivals = |text, id: &str, site: &str| {
             let rivals = pattern(text).rival_sites(&id.parse().unwrap(), &site.parse().unwrap());
             rivals.iter().map(ToString::to_string).collect::<Vec<_>>()

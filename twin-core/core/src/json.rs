@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_float_is_fine_and_one_beyond_a_double_is_not() {
+    fn large_floats_are_accepted_unless_they_overflow_a_double() {
         assert_eq!(parse(b"1e300", "x").unwrap(), Value::from(1e300));
         // A float as a twin renders it must be accepted when it is sent back.
         for float in [9_007_199_254_740_992.0, 1.234_567_890_123_456_8e17, -4_503_599_627_370_497.0, 1e23, 1e15 / 3.0] {

@@ -316,7 +316,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn every_width_of_integer_is_read_as_its_value() {
+    fn integers_at_encoding_boundaries_are_decoded_correctly() {
         for integer in [0, 1, -1, 127, 128, -32, -33, 255, 256, -128, -129, 65_535, 65_536, -32_768, i64::MAX, i64::MIN]
         {
             let bytes = rmp_serde::to_vec(&integer).unwrap();

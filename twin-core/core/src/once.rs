@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_with_any_status_is_stored_so_that_earlier_releases_read_it() {
+    fn a_call_status_outside_u16_round_trips_and_earlier_releases_read_it_as_500() {
         for (status, read_before) in [(200, 200), (-1, 500), (i32::MAX, 500)] {
             let answer = CallAnswer { status, payload: "x".into(), is_cut: false };
             let bytes = rmp_serde::to_vec(&answer).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_stored_as_the_device_wrote_it() {
+    fn a_call_answers_json_text_is_stored_verbatim() {
         for text in [r#"{"b":1.10,"a":1,"a":2}"#, "12345678901234567890", "[1,2]"] {
             let payload = Payload::Text(JsonText::parse(text.as_bytes(), "test").unwrap());
             let bytes = rmp_serde::to_vec(&CallAnswer { status: 200, payload, is_cut: false }).unwrap();

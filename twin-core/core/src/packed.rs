@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_a_packed_value_survives_the_next_packing() {
+    fn a_mutation_of_a_packed_value_survives_repacking() {
         let mut packed = Packed::from(vec![1_u8]);
         assert_eq!(packed.pack(), 2);
         assert!(packed.value.get().is_none());

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_eleven_is_fine_and_twelve_is_not_in_objects_arrays_and_paths() {
+    fn the_depth_limit_of_eleven_applies_to_objects_arrays_and_paths() {
         let nested = |depth: usize| format!("{}1{}", r#"{"a":"#.repeat(depth), "}".repeat(depth));
         assert!(check_section(&parse(nested(11).as_bytes(), "x").unwrap(), SectionKind::Tags).is_ok());
         assert_eq!(violation(&nested(12)).0, "depth");

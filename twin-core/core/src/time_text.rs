@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_read_in_every_usual_form() {
+    fn iso_8601_dates_and_times_are_parsed_and_malformed_ones_refused() {
         for (text, same) in [
             ("2026-12-24", "2026-12-24T00:00:00.000Z"),
             ("2026-12-24T18:00", "2026-12-24T18:00:00.000Z"),

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_key_is_found_and_refused_for_a_different_change() {
+    fn a_used_idempotency_key_is_found_on_retry_and_refused_for_a_different_change() {
         let mut keys = UsedIdempotencyKeys::default();
         assert_eq!(find(&keys, &change(1, 1), at(Duration::ZERO)), Ok(None));
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_evicted_only_after_its_minimum_retention() {
+    fn an_idempotency_key_is_evicted_only_after_its_minimum_retention() {
         let mut keys = UsedIdempotencyKeys::default();
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
         keys.remember(change(2, 1), true, at(Duration::from_secs(1)), 2);

@@ -155,7 +155,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn filters_admit_every_twin_that_a_scan_finds(condition in condition(), value in literal()) {
+        fn column_filters_admit_values_that_match_the_condition(condition in condition(), value in literal()) {
             // The parser refuses some of these conditions, such as `<` on booleans.
             if let Ok(query) = ParsedQuery::parse_condition(&condition.replace('"', "'")) {
                 let value = twin_core::json::parse(value.as_bytes(), "test").unwrap();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_rule_out_other_values() {
+    fn column_filters_rule_out_a_value_that_does_not_match() {
         for condition in ["tags.x < 10", "30 <= tags.x", "tags.x IN ['a', 19]", "tags.x > 1 AND tags.x = 'a'"] {
             let query = ParsedQuery::parse_condition(condition).unwrap();
             assert!(!is_admitted(&query, &Value::from(20)), "{condition}");

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_releases_only_the_properties_that_it_names() {
+    fn a_held_device_gets_only_the_properties_written_since_the_restore() {
         let (backup, mut copy) = backup_and_newer_copy();
         assert_eq!(copy.clone().attach(&mut restored(&backup, false)), r#"{"price":1}"#);
         let mut desired = restored(&backup, true);

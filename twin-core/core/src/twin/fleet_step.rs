@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_of_two_changes_wins_whichever_comes_first() {
+    fn the_later_started_change_wins_whichever_reaches_the_twin_first() {
         for orders in [[1, 2], [2, 1]] {
             let mut twin = twin("{}", r#"{"price":0}"#);
             for order in orders {
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_supersedes_only_its_own_properties_in_earlier_changes() {
+    fn a_change_skips_only_the_properties_written_after_it_started() {
         let mut twin = twin("{}", r#"{"gone":0,"same":0,"unit":{"a":0}}"#);
         let step = twin.step(patch(r#"{"same":0}"#), with_open_changes(1));
         assert!(step.events.is_empty() && step.history.is_none() && !step.changed.is_empty());
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_writes_are_bounded_and_forgotten_once_no_change_is_open() {
+    fn later_writes_are_bounded_and_dropped_once_no_change_is_open() {
         let mut twin = twin("{}", "{}");
         for round in 0..2000 {
             twin.step(patch(&format!(r#"{{"absent-{round}":null}}"#)), with_open_changes(1));

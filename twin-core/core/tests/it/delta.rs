@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn for_any_history_and_any_version_the_delta_gives_the_current_value(
+    fn a_delta_brings_each_earlier_version_to_the_current_value(
         history in prop::collection::vec((ops(), any::<bool>()), 1..30),
         first in 1u64..5,
     ) {

@@ -85,7 +85,7 @@ fn change() -> impl Strategy<Value = (Path, ChangeKind)> {
 
 proptest! {
     #[test]
-    fn patch_gives_the_new_section_and_before_reverts_it(changes in prop::collection::vec(change(), 1..12)) {
+    fn a_history_entrys_patch_applies_the_change_and_its_inverse_reverts_it(changes in prop::collection::vec(change(), 1..12)) {
         let mut twin = Recorded::new();
         for (at, kind) in changes {
             let old = twin.desired();
@@ -133,7 +133,7 @@ fn an_oversized_change_is_shortened_and_evicts_no_other_entry() {
 }
 
 #[test]
-fn a_change_of_any_size_around_the_bound_is_kept() {
+fn a_change_near_the_history_size_limit_still_gets_an_entry() {
     for bytes in 4000..4100 {
         let mut twin = Recorded::new();
         twin.merge(&format!(r#"{{"text":"{}"}}"#, "x".repeat(bytes)));

@@ -130,7 +130,7 @@ fn patch_if(n: i64, precondition: Precondition) -> TwinCommand {
 }
 
 #[test]
-fn a_retried_brief_put_replays_its_created_outcome() {
+fn a_retried_put_briefly_replays_the_outcome_that_created_the_twin() {
     let mut bench = Bench::new();
     let brief = |n| match put(n) {
         TwinCommand::Put { site, tags, desired, precondition } => {
@@ -161,7 +161,7 @@ fn a_retry_gets_the_original_outcome_and_changes_nothing() {
 }
 
 #[test]
-fn a_key_reused_with_another_body_is_refused_and_keeps_its_record() {
+fn an_idempotency_key_reused_with_another_body_is_refused_and_keeps_its_record() {
     let mut bench = Bench::registered();
     bench.once("k", 1, patch(1)).unwrap();
     let used_for = "the change that created version 2 of twin label".into();
@@ -181,7 +181,7 @@ fn a_retry_succeeds_although_the_first_attempt_changed_the_etag() {
 }
 
 #[test]
-fn a_refused_change_does_not_record_its_key() {
+fn a_refused_change_does_not_record_its_idempotency_key() {
     let mut bench = Bench::new();
     assert!(matches!(bench.once("k", 1, patch(1)), Err(Refusal::NotFound { .. })));
     bench.plain(put(0));
@@ -189,7 +189,7 @@ fn a_refused_change_does_not_record_its_key() {
 }
 
 #[test]
-fn a_change_without_effect_still_records_its_key() {
+fn a_change_without_effect_still_records_its_idempotency_key() {
     let mut bench = Bench::registered();
     bench.plain(patch(1));
     assert!(!bench.once("k", 1, patch(1)).unwrap().replayed);
@@ -232,7 +232,7 @@ fn a_retry_applies_to_a_recreated_twin_unless_its_precondition_fails() {
 }
 
 #[test]
-fn at_the_key_limit_new_keys_wait_for_the_oldest_to_expire_across_reloads() {
+fn at_the_limit_a_new_idempotency_key_is_refused_until_the_oldest_expires() {
     let mut bench = Bench::registered();
     let minute = Duration::from_secs(60);
     for n in 0..8 {
@@ -254,7 +254,7 @@ fn at_the_key_limit_new_keys_wait_for_the_oldest_to_expire_across_reloads() {
 }
 
 #[test]
-fn key_retention_restarts_with_a_new_owner() {
+fn idempotency_key_retention_restarts_with_a_new_leader() {
     let mut bench = Bench::registered();
     for n in 0..8 {
         bench.once(&format!("k{n}"), 1, patch(n)).unwrap();
@@ -269,7 +269,7 @@ fn key_retention_restarts_with_a_new_owner() {
 }
 
 #[test]
-fn the_same_term_in_another_cell_or_lineage_is_a_different_clock() {
+fn idempotency_key_retention_restarts_in_another_cell_or_lineage_despite_an_equal_term() {
     for owner in [OwnerClock { cell: CellId::new(2), ..clock(1) }, OwnerClock { lineage: 2, ..clock(1) }] {
         let mut bench = Bench::registered();
         for n in 0..8 {
@@ -315,7 +315,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn changes_apply_once_within_retention_and_keys_expire_in_order(
+    fn changes_apply_once_within_retention_and_idempotency_keys_expire_oldest_first(
         acts in prop::collection::vec(act(), 0..120),
     ) {
         let mut bench = Bench::new();
@@ -462,7 +462,7 @@ mod calls {
     }
 
     #[test]
-    fn changes_and_calls_have_separate_key_limits() {
+    fn changes_and_calls_have_separate_idempotency_key_limits() {
         let mut bench = served();
         for n in 0..8 {
             bench.once(&format!("change-{n}"), 1, patch(n)).unwrap();
@@ -483,7 +483,7 @@ mod calls {
     }
 
     #[test]
-    fn a_call_that_reached_no_device_frees_its_key() {
+    fn a_call_that_reached_no_device_frees_its_idempotency_key() {
         let mut bench = served();
         let first = opened(call(&mut bench, "k", 1));
         end(&mut bench, first, MethodCallOutcome::NotDone);

@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn a_merge_patch_over_rest_is_rfc_7396(before in object(2, false), patch in object(2, true)) {
+    fn a_merge_change_of_a_section_follows_rfc_7396(before in object(2, false), patch in object(2, true)) {
         let mut section = section::<Versioned>();
         let fill = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Replace(before.clone()) }).unwrap();
         section.apply(fill, WallTime::new(1)).unwrap();

@@ -180,7 +180,7 @@ fn views_match_the_document_for_unusual_keys() {
 }
 
 #[test]
-fn asking_for_a_view_is_a_read() {
+fn the_view_command_is_read_only() {
     let mut stored = Stored::registered();
     let step = stored.step(TwinCommand::View { audience: ViewAudience::BackOffice });
     assert!(step.changed.is_empty() && step.events.is_empty());
@@ -201,7 +201,7 @@ fn read_all(view: &TwinView) {
 }
 
 #[test]
-fn a_damaged_view_is_an_error_and_never_a_panic() {
+fn truncated_views_give_errors_and_corrupted_views_do_not_panic() {
     let who = sender("gw", 1, 1);
     let mut stored = Stored::new();
     stored.put(r#"{"a": [1]}"#, r#"{"a": {"b": "text"}, "c": [1, {"d": 2.5}]}"#).answer.unwrap();

@@ -22,7 +22,7 @@ fn one_query_counts_unapplied_prices_per_site() {
 }
 
 #[test]
-fn groups_are_counted_summed_and_compared() {
+fn aggregates_are_computed_per_group_and_sorted() {
     let fleet = fleet(STORES);
     for (query, rows) in [
         ("SELECT COUNT() AS n FROM devices", r#"[{"n":5}]"#),

@@ -71,20 +71,20 @@ fn bounded(fleet: &[Twin], text: &str) -> Result<usize, QueryResultError> {
 }
 
 #[test]
-fn aliases_of_a_grouped_field_are_counted_before_they_are_copied() {
+fn aliases_of_a_grouped_field_count_against_the_size_limit_before_allocation() {
     let text = format!("SELECT {} FROM devices GROUP BY tags.note", aliases("tags.note", 400));
     assert_eq!(bounded(&large_twins(60), &text), Err(QueryResultError::Bytes));
     assert_eq!(bounded(&large_twins(60), &text.replace("SELECT", "SELECT TOP 2")), Ok(2));
 }
 
 #[test]
-fn one_row_cannot_exceed_the_bound() {
+fn a_single_row_over_the_result_size_limit_is_refused() {
     let text = format!("SELECT {} FROM devices", aliases("tags", 600));
     assert_eq!(bounded(&large_twins(1), &text), Err(QueryResultError::Bytes));
 }
 
 #[test]
-fn aggregates_and_column_names_count_for_each_group() {
+fn aggregates_and_column_names_count_against_the_size_limit_per_group() {
     let fleet = small_twins(4000);
     for items in [aliases("COUNT()", 500), format!("COUNT() AS {}", "n".repeat(8000))] {
         let text = format!("SELECT {items} FROM devices GROUP BY deviceId");
@@ -99,7 +99,7 @@ fn escaped_characters_count_with_their_json_length() {
 }
 
 #[test]
-fn repeated_keys_of_group_by_and_order_by_cost_nothing() {
+fn repeated_group_by_and_order_by_fields_stay_within_the_memory_limit() {
     let grouped = format!("SELECT COUNT() FROM devices GROUP BY {}", vec!["tags"; 1500].join(","));
     assert_eq!(bounded(&large_twins(2), &grouped), Ok(2));
     let ordered = format!("SELECT TOP 1000 tags.n FROM devices ORDER BY {}", vec!["n"; 4000].join(","));
@@ -107,7 +107,7 @@ fn repeated_keys_of_group_by_and_order_by_cost_nothing() {
 }
 
 #[test]
-fn ten_thousand_groups_with_ten_columns_fit() {
+fn ten_thousand_groups_with_ten_columns_fit_the_result_size_limit() {
     let text = format!("SELECT deviceId, {} FROM devices GROUP BY deviceId", aliases("SUM(tags.n)", 9));
     assert_eq!(bounded(&small_twins(10_000), &text), Ok(10_000));
 }

@@ -50,7 +50,7 @@ impl Stored {
 }
 
 #[test]
-fn only_the_attached_gateway_declares_and_only_transitions_are_written() {
+fn only_the_attached_gateway_may_declare_availability_and_only_changes_are_stored() {
     let mut twin = Stored::registered();
     let attachment = twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     assert_eq!(twin.declare("bs2", attachment, 1, offline()).answer, Err(Refusal::NotAttached));
@@ -66,7 +66,7 @@ fn only_the_attached_gateway_declares_and_only_transitions_are_written() {
 }
 
 #[test]
-fn a_takeover_resets_the_state_but_a_restart_keeps_a_fault_until_the_device_is_heard() {
+fn a_takeover_clears_offline_but_a_gateway_restart_keeps_it_until_the_device_reports() {
     let mut twin = Stored::registered();
     let first = twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     twin.declare("bs1", first, 9, offline());
@@ -86,7 +86,7 @@ fn a_takeover_resets_the_state_but_a_restart_keeps_a_fault_until_the_device_is_h
 }
 
 #[test]
-fn last_activity_is_stored_follows_only_evidence_and_never_goes_back() {
+fn last_activity_ignores_retained_reports_and_notices_and_does_not_go_back() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     let attachment = twin.attach(&bs1, 0).unwrap();

@@ -35,7 +35,7 @@ fn a_report_never_creates_a_twin_and_attach_does_only_where_enrolment_is_open() 
 }
 
 #[test]
-fn a_roamed_devices_old_gateway_cannot_overwrite() {
+fn after_a_device_roams_its_former_gateways_reports_are_superseded() {
     let mut twin = Stored::registered();
     let (bs1, bs2) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     twin.attach(&bs1, 0).unwrap();
@@ -121,7 +121,7 @@ fn a_stay_of_an_earlier_boot_cannot_take_over_from_another_gateway() {
 }
 
 #[test]
-fn a_detached_stay_gets_no_downlinks_but_its_reports_still_count() {
+fn after_a_detach_method_calls_are_refused_but_reports_still_apply() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -223,7 +223,7 @@ fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
 
 /// Each step of the scenario advances the clock by one second.
 #[test]
-fn a_takeover_is_told_the_age_of_the_latest_reading() {
+fn the_answer_to_a_takeover_has_the_age_of_the_latest_reading() {
     let age = |twin: &mut Stored, sender: &MessageSender, saw| {
         let attach = TwinCommand::Attach {
             sender: sender.clone(),

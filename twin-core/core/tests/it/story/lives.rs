@@ -10,7 +10,7 @@ use twin_core::twin::Twin;
 use super::{Stored, sender, set};
 
 #[test]
-fn a_recreated_twin_starts_above_all_counters_of_the_deleted_one() {
+fn a_recreated_twins_versions_and_attachments_start_above_the_deleted_twins() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -41,7 +41,7 @@ fn a_recreated_twin_starts_above_all_counters_of_the_deleted_one() {
 }
 
 #[test]
-fn a_delete_never_lowers_the_floor_that_others_raised() {
+fn a_delete_keeps_a_floor_that_is_above_the_twins_counters() {
     let mut twin = Stored::registered();
     twin.floor = Floor::new(1000);
     let step = twin.step(TwinCommand::Delete { precondition: Precondition::None });

@@ -30,7 +30,7 @@ fn merge(text: &str) -> ChangeKind {
 }
 
 #[test]
-fn a_restore_raises_all_counters_and_keeps_the_values() {
+fn a_restore_raises_versions_incarnation_and_attachment_and_keeps_the_values() {
     let mut live = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     live.attach(&bs1, 0).unwrap();
@@ -189,7 +189,7 @@ fn only_the_first_new_event_after_a_recovery_may_skip_numbers() {
 }
 
 #[test]
-fn two_recoveries_in_a_row_are_two_lineages() {
+fn two_consecutive_restores_raise_counters_by_two_lineages() {
     let live = Stored::registered();
     let twice = restored(&restored(&live));
     assert_eq!(twice.document().desired_version.get(), 2 * LINEAGE_SPAN + 1);

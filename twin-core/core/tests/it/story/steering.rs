@@ -12,7 +12,7 @@ use twin_core::view::ViewAudience;
 use super::{Stored, gateway, json, path, sender, set};
 
 #[test]
-fn a_desired_price_is_pending_delivered_and_applied() {
+fn a_desired_property_goes_from_pending_to_delivered_to_applied() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();

@@ -18,7 +18,7 @@ impl Stored {
 }
 
 #[test]
-fn a_will_is_published_by_the_commit_that_removes_it_and_never_after_another_attachment() {
+fn publishing_a_will_removes_it_and_a_newer_attachment_supersedes_it() {
     let mut twin = Stored::registered();
     let first = AttachmentNo::new(twin.attach(&sender("mqtt", 1, 1), 0).unwrap());
     let will = Will { attachment: first, silence_ms: 7, topic: "t".into(), payload: "{}".into() };
