@@ -13,6 +13,6 @@ pub struct CommitCounters {
     pub entry_bytes: AtomicU64,
     /// Entries proposed and not yet applied (a gauge).
     pub entries_in_flight: AtomicU64,
-    /// Number of times that a chain broke.
+    /// Number of times that a chain broke because an entry was refused or timed out. Leader changes do not count.
     pub poisonings: AtomicU64,
 }

@@ -12,10 +12,10 @@ pub mod limits;
 pub mod peers;
 pub mod refusals;
 
-/// Makes an `async fn` return a boxed future, for one allocation a call.
+/// Makes an `async fn` return a boxed future, at the cost of one allocation per call.
 ///
-/// An unboxed future is compiled again, with all that it awaits, in every crate and codegen unit that polls or drops it. Put this on large
-/// functions that are off the path of a report.
+/// An unboxed future is compiled again, with all that it awaits, in every crate and codegen unit that polls or drops
+/// it. Put this on large functions that are off the hot path of a device's report.
 pub use async_recursion::async_recursion as boxed_future;
 pub use commit::{
     CommitCallback, CommitPermit, LeaderEpoch, LeaderHandle, LeadershipHooks, PlantedBug, WriteGuard, read_index,

@@ -11,9 +11,10 @@ pub const ENTRY_ROWS_MAX: usize = 1024;
 /// Most proposals taken from the queue at a time.
 pub const PROPOSALS_GATHERED_MAX: usize = 256;
 /// Most entries that are proposed and not yet applied. Two keep the disk busy while the next is gathered. Eight also
-/// hide a slow fsync, and still take only half of the log's in-memory cache, from which they are applied.
+/// hide a slow fsync, and still fill only half of the log's in-memory cache, from which entries are applied.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 8;
-/// A write that is not applied after this long has an unknown outcome, and poisons the chain behind it.
+/// Timeout for applying a proposed entry. After it the entry's outcome is unknown, so the chain is broken and all later
+/// entries in flight are abandoned.
 pub const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
 /// Delay after which a caller that waits for a commit is told that the log is blocked by a full disk. Also the interval
 /// of further checks.
@@ -25,8 +26,8 @@ pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A leader stops serving after this long without a response from a quorum. Longer than a lease, after which another
 /// node may lead.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_millis(1200);
-/// Interval between checks of whether openraft's core is blocked on the disk. Its queue holds the ticks of a hundred
-/// such intervals.
+/// Interval between checks of whether openraft's core is blocked on the disk. Short enough, since ticks take a hundred
+/// such intervals to fill the core's notification queue.
 pub const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay suggested to callers after a leader change.
 pub const RETRY_UNAVAILABLE_MS: u64 = 200;
@@ -36,15 +37,15 @@ pub const HEARTBEAT_MS: u64 = 200;
 pub const ELECTION_MIN_MS: u64 = 600;
 /// The longest election timeout, which is also a leader's lease: a dead leader is replaced within about twice that.
 pub const ELECTION_MAX_MS: u64 = 800;
-/// How long the last part of a snapshot may take to be installed, in milliseconds: a checkpoint of all rows.
+/// Timeout for installing a snapshot once it is sent, in milliseconds. Long, because all rows of the group are written.
 pub const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
 /// The log retained for lagging replicas may take 1/N of the log's budget.
 pub const LOG_KEPT_PART: u64 = 4;
 /// Once the log that lagging replicas need exceeds 1/N of the budget, they are sent no more entries, since sending
 /// would block the purge.
 pub const LOG_SHED_PART: u64 = 2;
-/// Most log that is retained for a replica while it installs a snapshot and catches up. A million twins take a minute
-/// on two slow cores under a light load, and several when the cores are saturated.
+/// Most bytes of log that are retained for a replica while it installs a snapshot and catches up. For a million twins
+/// that takes a minute on two slow cores under a light load, and several when the cores are saturated.
 pub const CATCH_UP_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// The log retained after a snapshot takes at most 1/N of the disk space available to the log.
 pub const CATCH_UP_LOG_DISK_PART: u64 = 4;
@@ -54,7 +55,7 @@ pub const SNAPSHOT_REPLICA_OFFLINE_AFTER: Duration = Duration::from_secs(10);
 /// Number of entries since the last purge at which a checkpoint triggers another purge. There is also a limit in bytes
 /// ([`twin_storage::LogBudget::should_purge`]).
 pub const LOG_PURGE_ENTRIES: u64 = 1000;
-/// Interval at which a long log is checked while no checkpoint completes.
+/// Interval at which a log that is due for a purge is checked again, if no checkpoint completes meanwhile.
 pub const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest frame between nodes. Sized for one read of the log (usually 4 MiB, plus the entry that crosses that limit),
 /// or one snapshot chunk.

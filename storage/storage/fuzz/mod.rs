@@ -90,8 +90,8 @@ fn recover(content: &[u8]) {
     }
 }
 
-/// A valid journal header for slots of `SLOT_BYTES`. Its opening number is high, so that frames of many earlier
-/// openings are accepted.
+/// A valid journal header for slots of `SLOT_BYTES`. Its opening number (the count of times that the file was opened)
+/// is high, because recovery ignores frames with a higher one.
 fn header() -> Vec<u8> {
     let mut said = vec![0x83];
     for (name, number) in [("opening", 1_000_000_u64), ("slot_bytes", SLOT_BYTES), ("slots", 0)] {

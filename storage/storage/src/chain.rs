@@ -20,7 +20,7 @@ pub(crate) struct ChainMismatch {
 /// Returns the chain's new last link if the entry `data`, committed in `log_term`, may follow `last`.
 pub(crate) fn follow(last: ChainLink, log_term: u64, data: &EntryData) -> Result<ChainLink, ChainMismatch> {
     let got = data.chain();
-    // Terms never decrease in a log, so `log_term >= last.term`. A new term may start at any number.
+    // Terms never decrease in a log, so `log_term >= last.term`. A new term's barrier may have any number.
     let expected = if log_term == last.term { last.next() } else { ChainLink { term: log_term, n: 0 } };
     let fits = got.term == log_term
         && match data.change() {

@@ -4,14 +4,15 @@ use crate::open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES};
 
 /// A capability that an earlier release would mishandle.
 ///
-/// Nodes announce the newest state format that they read, and the names of their features. The features of format 5 predate names: the
-/// format number implies them, and they need no row in the registry.
+/// Nodes announce the newest state format that they read, and the names of their features. The features of format 5
+/// predate names: the format number implies them, and they need no row in the registry.
 ///
-/// Later features have names, because a number would order features that do not depend on each other. Format 6 is raised once, to stop
-/// the releases that do not read names.
+/// Later features have names, because a number would order features that do not depend on each other. The first use of
+/// a named feature raises the format to 6, to stop the releases that do not read names.
 ///
-/// For anything that is not declared here, an earlier release replicates the rows that it does not know, and drops unknown fields when
-/// it rewrites a row. It aborts a backup at kept events, refuses to restore MQTT credentials or changes, and omits or refuses histories.
+/// Data that is not declared here is not guarded. An earlier release replicates the rows that it does not know, and
+/// drops unknown fields when it rewrites a row. Depending on its age, it also aborts a backup that meets stored events,
+/// refuses to restore MQTT credentials or changes, and omits or refuses twins' histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterFeature {
     name: &'static str,
@@ -36,13 +37,14 @@ impl ClusterFeature {
     pub const SERIES_BLOCKS: Self = Self::named("series-blocks");
     /// Edits of `desired` on a store's boxes, with the tokens and rules that make them.
     ///
-    /// Agendas gain the marks of edits, and history entries the author `gateway`.
+    /// Agendas (the twins' automation rows) gain the marks of edits, and history entries gain the author `gateway`.
     pub const STORE_EDITS: Self = Self::named("store-edits");
     /// Limits of the rate at which a site receives contents.
     pub const CONTENT_RATES: Self = Self::named("content-rates");
     /// Behaviours and their messages.
     ///
-    /// Agendas gain the behaviour's state, and alarms and history entries the source `behaviour`.
+    /// Agendas (the twins' automation rows) gain the behaviour's state, and alarms and history entries gain the source
+    /// `behaviour`.
     pub const BEHAVIOURS: Self = Self::named("behaviours");
     /// Changes with `prefetch`, `appliedIf` or `failedIf`.
     ///
@@ -91,16 +93,18 @@ impl ClusterFeature {
     pub const TEMPLATES: Self = Self::named("templates");
     /// Templates with `messages`, and tokens of scope `report`.
     ///
-    /// Agendas gain the state of a device's messages.
+    /// Agendas (the twins' automation rows) gain the state of a device's messages.
     pub const MESSAGES: Self = Self::named("messages");
     /// The expiry of values, and the alarms of lapses, late readings and directly connected devices.
     ///
-    /// The definitions gain the switch, agendas the phases of late readings, and alarms their audience.
+    /// The definitions gain the setting that enables coverage, agendas (the twins' automation rows) gain the phases of
+    /// late readings, and alarms gain their audience.
     pub const COVERAGE: Self = Self::named("coverage");
     /// Behaviours that take calls, invoke methods, or are ES modules.
     ///
-    /// Agendas gain the totals of kept calls and the open invocations, and mailboxes the cause `method`. An earlier agent skips such a
-    /// definition, and fails the turns of an ES module.
+    /// Agendas (the twins' automation rows) gain the totals of stored calls and the open invocations, and mailboxes
+    /// gain the cause `method`. An agent of an earlier release skips the definition of such a behaviour, and fails the
+    /// turns of an ES module.
     pub const CALLS: Self = Self::named("calls");
     /// Twins with more reminders than fit the entry of one turn.
     pub const MANY_REMINDERS: Self = Self::named("many-reminders");
@@ -108,7 +112,7 @@ impl ClusterFeature {
     pub const TEMPLATE_CREATE: Self = Self::named("template-create");
     /// Templates with site tags or a device's own limit, and the calendars of sites.
     pub const CHAIN_EXCEPTIONS: Self = Self::named("chain-exceptions");
-    /// Alarms with words, translations, and acknowledgements by link.
+    /// Alarms with their own wording, translations, and acknowledgements by link.
     pub const MANAGERS: Self = Self::named("managers");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");

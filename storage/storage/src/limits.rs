@@ -14,12 +14,13 @@ pub const KEY_BYTES_MAX: usize = 256;
 /// up-to-date followers read from this cache. It is cheap, because its buffers are shared with the dirty rows.
 pub const LOG_TAIL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Bytes after which a read of entries stops, when openraft allows a partial result (replication) and for the buffer of
-/// an entry stream. Applies separately to the entries on disk and those in memory.
+/// an entry stream. Entries on disk and in memory count together.
 pub const LOG_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most bytes that one log round (group commit) writes. Bounds the latency of its last callback, to about 30 ms as
 /// measured.
 pub const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Bytes of entries from which a log round is taken to serve several writers. A single report has about 500.
+/// Bytes of entries from which a log round (group commit) counts as busy, since it serves several writers: a single
+/// report has about 500 bytes. See [`LOG_ROUND_GAP`].
 pub const LOG_BUSY_ROUND_BYTES: u64 = 2 * 1024;
 /// Minimum time from the start of a round of `LOG_BUSY_ROUND_BYTES` or more to the start of the next. A round has a
 /// fixed cost, both in the log thread and in the thread that waits for it, so two small rounds cost more than the wait.
@@ -31,7 +32,8 @@ pub const STEADY_WRITE_BYTES: u64 = 64 * 1024;
 pub const HASTY_WRITE_BYTES: u64 = 2 * 1024 * 1024;
 /// Rows that a checkpoint inserts into the B-tree between two pauses: about half a millisecond of work.
 pub const PACE_ROWS: u64 = 256;
-/// Longest pause after a checkpoint step. A step that took longer was itself delayed.
+/// Longest pause after a checkpoint step. A pause normally lasts as long as its step, but a step that took longer than
+/// this was itself delayed.
 pub const PACE_REST_MAX: Duration = Duration::from_millis(5);
 /// Idle time after which pending committed ids and purges are written in a round of their own.
 pub const LOG_IDLE_FLUSH_AFTER: Duration = Duration::from_millis(100);
@@ -62,8 +64,8 @@ pub const CHECKPOINT_AGE_MAX_INTERVALS: u32 = 600;
 /// Intervals without a checkpoint after which the state file records the journal's last durable frame, so that a start
 /// detects an older journal.
 pub const JOURNAL_MARK_INTERVALS: u32 = 60;
-/// A checkpoint is worthwhile once the log that it would cover has this many bytes per dirty row: half of the page that
-/// a row may cost.
+/// A checkpoint is worthwhile once the log that it would cover has this many bytes per dirty row. That is half a page,
+/// and a checkpoint may rewrite a whole page for each row.
 pub const CHECKPOINT_LOG_BYTES_PER_ROW: u64 = 2 * 1024;
 /// Size of a page of `state.redb`. A changed row rewrites at least one, unless it shares it with other changed rows.
 pub const STATE_PAGE_BYTES: u64 = 4096;
@@ -105,8 +107,8 @@ pub const ALARM_HEADROOM_PART: u64 = 4;
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// Initial disk space of a node's files, besides the log's slots: two redb files of about 1 MiB, and room to rewrite them.
 pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;
-/// Free disk space is checked each time this many bytes were written to a file, and once in each checkpoint interval. Some writers fill a
-/// reserve within a second.
+/// Free disk space is checked each time this many bytes were written to a file, besides once in each checkpoint
+/// interval. The interval alone is too long, because fast writes can use up the disk reserve within a second.
 pub const DISK_CHECK_BYTES: u64 = 8 * 1024 * 1024;
 /// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -121,19 +123,21 @@ pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
 /// Memory of a packed twin besides its rows: its slot, a reference count, and the allocator's rounding and gaps.
 pub const PACKED_OVERHEAD_BYTES: u64 = 240;
-/// A twin is packed only if its rows other than the hot one are this small, since a change of one copies them all.
+/// Most bytes of a packed twin's cold rows (all but the hot row). A larger twin is not packed, since changing one cold
+/// row copies them all.
 pub const PACKED_COLD_BYTES_MAX: u16 = 16 * 1024;
 /// Shards of a group's packed twins. A shard that grows is rehashed under the group's lock, so each must stay small.
 pub const PACKED_SHARDS: usize = 256;
-/// Cache misses in one load from which the twins' neighbours are read ahead too. A single request thus never waits for
-/// read-ahead.
+/// Minimum number of cache misses in one load of twins that triggers read-ahead of their neighbours in the file. A
+/// request for a single twin thus never waits for read-ahead.
 pub const READ_AHEAD_MISSES_MIN: usize = 4;
-/// Bytes of rows that one load reads ahead: a few milliseconds.
+/// Most bytes of rows that one load of twins reads ahead: a few milliseconds of work.
 pub const READ_AHEAD_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes of rows that are read ahead for one twin: about a hundred neighbours, which are packed under the group's lock.
 pub const READ_AHEAD_RUN_BYTES_MAX: u64 = 64 * 1024;
 
-/// Rows of a snapshot that are installed between two checkpoints of the other groups: some hundred milliseconds.
+/// Most rows in one part of a snapshot installation: some hundred milliseconds of work. Checkpoints of the other groups
+/// run between the parts.
 pub const INSTALL_PART_ROWS: usize = 64 * 1024;
 /// Byte limit of one part of a snapshot installation. The part's last row may exceed it.
 pub const INSTALL_PART_BYTES: usize = 8 * 1024 * 1024;
@@ -158,7 +162,8 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 /// A received snapshot is synced each time it has grown by this much, so that the log's syncs never queue behind more.
 pub const SNAPSHOT_SYNC_BYTES: usize = 1024 * 1024;
 
-/// Bytes of one chunk of a backup. The checkpointer may have to wait while one is read: some milliseconds.
+/// Bytes of one chunk of a backup. Reading a chunk takes some milliseconds, and may block the checkpointer for that
+/// long.
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 /// Most memory for the keys of rows that changed after a backup read them; beyond it the backup fails. Some 600,000
 /// rows, ten times what a node writes in a second.

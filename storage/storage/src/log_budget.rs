@@ -40,7 +40,8 @@ impl LogBudget {
         self.node.log_share_bytes()
     }
 
-    /// Bytes beyond the half of [`Self::bytes_max`] that the log may fill between two checkpoints.
+    /// Bytes by which the log exceeds half of [`Self::bytes_max`]. That half is for normal growth between two
+    /// checkpoints.
     pub fn excess_bytes(&self) -> u64 {
         self.bytes().saturating_sub(self.bytes_max() / 2)
     }

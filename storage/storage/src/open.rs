@@ -29,8 +29,9 @@ use crate::write_through::PacedFile;
 /// Format 4 stores the directory's rows in the cell's group. An older release would use the stale rows in the
 /// directory's former group.
 pub const FORMAT_VERSION: u32 = 4;
-/// Format of a state file once the cluster has a second cell. An earlier release would lead the first cell without checking which ids the
-/// others have. From this format on, a group's rows may also be stored under another number than its own.
+/// Format of a state file once the cluster has a second cell. An earlier release would lead the first cell without
+/// checking which twin ids the other cells have claimed. From this format on, a group's rows may also be stored under a
+/// key prefix other than the group's number.
 pub const FORMAT_CELLS: u32 = 5;
 
 /// Format of a state file once the cluster uses a [named feature](crate::ClusterFeature::named). Later features need no further number: a

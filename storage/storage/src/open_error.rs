@@ -238,8 +238,8 @@ impl OpenError {
         }
     }
 
-    /// Turns `Foreign` into `Replaced` if neighbouring files show that one of ours was there, so that the error does not advise moving away
-    /// what may be left of it.
+    /// Turns `Foreign` into `Replaced` if `was_there`: the other data files show that this file used to be a Twinmesh
+    /// file. The error then does not advise moving the file away, since it may still hold data.
     pub(crate) fn or_replaced(self, was_there: bool) -> Self {
         match self {
             Self::Foreign { path, cause } if was_there => Self::Replaced { path, cause },

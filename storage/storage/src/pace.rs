@@ -5,8 +5,8 @@
 //! the step took. It *hurries* (skips the sleeps) only if a caller waits for the checkpoint, or if dirty rows or the
 //! log grow faster than it writes them.
 //!
-//! Log writes are paced too, because a hypervisor that meters CPU stalls all threads when some of them wake and write
-//! often.
+//! Busy log rounds are spaced out too (`log/rounds.rs`), because a hypervisor that meters CPU stalls all threads when
+//! some of them wake and write often.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

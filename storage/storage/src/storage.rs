@@ -152,7 +152,7 @@ impl Storage {
         BackupSource::new(Arc::clone(&self.state))
     }
 
-    /// The amounts that the storage has yet to write to disk, for admission.
+    /// The usage and budgets of dirty rows, log and disk, for admitting writes.
     pub fn budgets(&self) -> Arc<StorageBudgets> {
         Arc::clone(&self.budgets)
     }

@@ -125,7 +125,7 @@ impl<H: LeadershipHooks> Committer<H> {
             epoch: LeaderEpoch::default(),
             last: TermChain::behind(0, 0),
         };
-        // What is still queued at the end is dropped with the queue, and answered "unavailable".
+        // Requests that are still queued when the task ends are dropped, which answers them with "unavailable".
         tokio::spawn(committer.run(queue, stop))
     }
 

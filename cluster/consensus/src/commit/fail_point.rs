@@ -16,7 +16,8 @@ pub fn refuse_next_entry(is_armed: bool) {
     IS_ARMED.store(is_armed, Relaxed);
 }
 
-/// Returns the outcome of an entry that is not to be proposed: a channel that closes without a value.
+/// Returns a fake outcome if [`refuse_next_entry`] is armed: a channel that closes without a value after a delay. The
+/// caller then does not propose the entry.
 pub(super) fn injected_refusal<T: Send + 'static>() -> Option<oneshot::Receiver<T>> {
     (IS_ARMED.load(Relaxed) && IS_ARMED.swap(false, Relaxed)).then(|| {
         let (sender, outcome) = oneshot::channel();

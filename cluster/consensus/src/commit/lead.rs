@@ -91,8 +91,8 @@ impl LeaderHandle {
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Resolves once all earlier commits are readable. Commits blocked by a full disk are exempt, since they have not
-    /// been acknowledged.
+    /// Like [`Self::confirmed`], but during a stall only confirms leadership. Reads need not wait for commits that a
+    /// full disk blocks, since those have not been acknowledged.
     pub async fn confirmed_committed(&self) -> Result<(), Refusal> {
         match self.confirmed().await {
             Err(_) if self.is_stalled() => self.proven().await,

@@ -1,7 +1,8 @@
 //! Rate-limits proposals while the log is retained for a replica that is catching up from a snapshot.
 //!
-//! A follower that lags gets a snapshot and does not stop writes. Writes slow down only for a new node, whose snapshot
-//! would otherwise restart for ever under load.
+//! A follower that merely lags does not slow writes: it is sent a snapshot. Writes slow down only once the log retained
+//! after that snapshot fills half of its allowance. Under load the replica would otherwise need one new snapshot after
+//! another.
 
 use std::time::Duration;
 

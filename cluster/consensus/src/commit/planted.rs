@@ -1,5 +1,5 @@
-//! Deliberate bugs, by which the load tests' audit shows that it finds bugs. An optimised build has them only with the feature
-//! `planted-bugs`. Unoptimised builds always have them, so that the demo and the tests share one build.
+//! Deliberate bugs, which prove that the load tests' audit can find bugs. An optimised build has them only with the
+//! feature `planted-bugs`. Unoptimised builds always have them, so that the demo and the tests share one build.
 
 /// A deliberate bug. A plain release build has no variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,7 +45,7 @@ pub struct GroupOptions<H> {
     pub host: Arc<H>,
     /// The counters that the committer updates.
     pub counters: Arc<CommitCounters>,
-    /// A bug planted for tests of the auditor.
+    /// A deliberate bug, to test the load tests' audit.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
     pub replica: ReplicaId,
@@ -123,7 +123,8 @@ impl RaftGroup {
             raft.initialize(members).await.map_err(|error| failed(&error))?;
         }
         // A sole voter elects itself at once. With other voters, one of them may be the leader, and an election would
-        // depose it. A replica with a fence may be replaying an old membership in which it was the sole voter.
+        // depose it. A replica with a fence (see `GroupPeers::with_fence`) is excluded: it may be replaying an old
+        // membership in which it was the sole voter.
         if peers.as_ref().and_then(GroupPeers::fence).is_none() && is_sole_voter(&raft).await {
             raft.runtime_config().elect(true);
             raft.trigger().elect(false).await.map_err(|error| failed(&error))?;

@@ -11,8 +11,8 @@ pub(super) struct LogRetentionInput {
     pub(super) needed: u64,
     /// The lowest index reached by a replica that is catching up from a snapshot.
     pub(super) copied: Option<u64>,
-    /// Bytes of the log after `needed` that the checkpoint covers. Later entries must stay anyway, and count against no
-    /// replica.
+    /// Bytes of the entries after `needed`, up to `durable`: the log that is retained only for lagging replicas.
+    /// Entries after `durable` must stay anyway, and are not counted.
     pub(super) bytes: u64,
     /// See [`twin_storage::LogBudget::excess_bytes`].
     pub(super) excess_bytes: u64,
@@ -40,7 +40,8 @@ impl LogRetentionInput {
         let is_long = self.bytes > self.bytes_max / LOG_KEPT_PART;
         LogRetention {
             purge_upto: if is_long { may_go } else { self.needed.min(may_go) },
-            // openraft purges nothing that is being sent.
+            // openraft does not purge entries that are being sent, so a long log must no longer be sent to lagging
+            // replicas.
             shed_below: if self.bytes > self.bytes_max / LOG_SHED_PART || is_long && self.excess_bytes > 0 {
                 may_go
             } else {

@@ -1,7 +1,7 @@
 //! Accepts connections and serves streams from other nodes.
 //!
-//! A peer must first validate its address, because refusals are recorded by address, which can be forged. The protocol
-//! is extended by new kinds of stream, and a stream of an unknown kind is closed.
+//! A peer's address is validated first (QUIC Retry), because refusals are recorded by address, which can be forged. The
+//! protocol is extended by new kinds of stream, and a stream of an unknown kind is closed.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Forwards the connections of devices from a standby to the active node.
 //!
 //! Device traffic has its own QUIC connections, which run on the node's main runtime, so that thousands of devices
-//! reconnecting after a failover delay no heartbeat. A node that does not know [`PeerRequest::Device`] closes the
-//! stream, and the standby then has no response for the device.
+//! reconnecting after a failover delay no heartbeat. An active node of a release without [`PeerRequest::Device`] closes
+//! the stream, so the device gets no response.
 
 use std::io;
 use std::sync::Arc;

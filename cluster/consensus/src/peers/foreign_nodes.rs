@@ -1,7 +1,8 @@
 //! Detects nodes of another cluster that answer at a member's address, or that connect to this node.
 //!
-//! A member that lost its disk and is started as on its first start founds its own cluster, with its own CA. The other
-//! members keep connecting to it, and each TLS handshake fails. Those failures tell both sides about each other.
+//! A member that has lost its disk, and is restarted with the options of its first start, founds a new cluster with its
+//! own CA. The other members keep connecting to it, and each TLS handshake fails. Both sides detect the other cluster
+//! from those failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

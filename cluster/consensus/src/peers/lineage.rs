@@ -1,5 +1,5 @@
-//! Probes which node is at an address, and its lineage. Used before this node may stand for election, and on this
-//! node's former addresses.
+//! Probes an address for the lineage of the node that listens there. A node probes other members before it may stand
+//! for election, and its own former addresses to detect a clone of itself.
 
 use std::io;
 
@@ -25,7 +25,8 @@ pub struct PeerPresence {
 }
 
 impl PeerLinks {
-    /// Asks whichever node is at an address for its presence. That node must have a certificate from the same CA.
+    /// Asks the node at an address for its lineage and whether it leads. That node must have a certificate from the
+    /// same CA.
     #[boxed_future]
     pub async fn ask_presence(&self, peer: &str) -> io::Result<PeerPresence> {
         self.ask_at(peer, |_, _| ()).await.map(|(presence, ())| presence)
@@ -67,7 +68,7 @@ impl PeerLinks {
         connect_peer(&self.inner.endpoint, addr).await.map_err(io::Error::other)
     }
 
-    /// Returns this node's own presence.
+    /// Returns this node's lineage, and whether it leads the registry's group.
     pub(super) async fn presence(&self) -> PeerPresence {
         let registry = self.replication(self.inner.registry);
         let leads = match registry.as_ref().and_then(|registry| registry.raft.get()) {

@@ -88,7 +88,8 @@ impl ReplicaClient {
 impl RaftNetworkFactory<TypeConfig> for ReplicaClientFactory {
     type Network = ReplicaClient;
 
-    /// Ignores the `Peer`: addresses come from the directory, because the founding member has none in the membership.
+    /// Ignores the `Peer`, and looks the address up among the cluster's members: the Raft membership has no address for
+    /// the founding replica.
     async fn new_client(&mut self, target: ReplicaId, _: &Peer) -> ReplicaClient {
         ReplicaClient { peers: self.0.clone(), target }
     }
@@ -193,7 +194,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         self.ask(PeerRequest::Vote, &request, option.soft_ttl()).await
     }
 
-    // The trait's default grants without asking the other replica.
+    // Overrides the trait's default, which grants the pre-vote without asking the other replica.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
@@ -202,7 +203,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         self.ask(PeerRequest::PreVote, &request, option.soft_ttl()).await
     }
 
-    // The trait's default fails.
+    // Overrides the trait's default, which always fails.
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,

@@ -78,8 +78,8 @@ record! {
     pub struct DiskCondition {
         /// The disk has space for writes, and has had for a while.
         pub has_room: bool,
-        /// The highest recent value of the typical duration of a log round (write and fsync), in microseconds. `None`
-        /// if the node has written too little, or runs an earlier release.
+        /// The recent peak of the typical duration of a log round (write and fsync), in microseconds. `None` if the
+        /// node has written too little to measure it, or runs an earlier release.
         pub log_round_us: Option<u64> = None,
         /// The disk has space at this moment. `None` if the node runs an earlier release.
         pub has_room_now: Option<bool> = None,

@@ -1,4 +1,4 @@
-//! Home row of a twin id, in the cell of its home slot: whether the twin exists, and where it is.
+//! A twin's home row, which holds its site and incarnation. A twin exists only if it has this row.
 //!
 //! Key: the twin id as text. Key format version 1.
 

@@ -1,4 +1,5 @@
-//! The floor of each home slot: the counters of a recreated twin start above it.
+//! The version floor of each home slot. Twin ids are hashed into slots, and a recreated twin's versions start above its
+//! slot's floor, so that they never go back.
 //!
 //! Key: the slot's number, two bytes, big-endian. Key format version 1.
 
@@ -9,7 +10,8 @@ use super::{Family, KeyError};
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::HomeSlot;
 
-/// The number of home slots. Part of the data format: changing it would move every home row.
+/// The number of home slots. Part of the data format: changing it would map twin ids to other slots, and so to the
+/// wrong floors.
 pub const HOME_SLOTS: u16 = 1024;
 
 /// A home slot, below [`HOME_SLOTS`].

@@ -1,7 +1,8 @@
-//! The lines of price lists that select twins by tags, in the registry, until their changes have found the twins.
+//! The lines of price lists that select twins by tags. They stay in the registry until the list's change has found the
+//! twins.
 //!
-//! Key: the change's number, eight bytes, big-endian, then each key cell, prefixed by one length byte. Key format
-//! version 1.
+//! Key: the change's number, eight bytes, big-endian, then the line's value in each key column, prefixed by one length
+//! byte. Key format version 1.
 
 use bytes::Bytes;
 
@@ -10,7 +11,7 @@ use super::Family;
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::ListLine;
 
-/// The row of a line. Each cell has at most 255 bytes.
+/// The row of a line. `cells` are its values in the key columns, each of at most 255 bytes.
 pub fn key<'a>(change: u64, cells: impl IntoIterator<Item = &'a str>) -> Bytes {
     let mut key = change.to_be_bytes().to_vec();
     for cell in cells {

@@ -83,7 +83,7 @@ families! {
     TwinDesired = 3, "twin_desired";
     /// High-water marks of a twin's former gateways, see [`twin_marks`].
     TwinMarks = 4, "twin_marks";
-    /// Whether a twin exists and where, see [`home`].
+    /// Whether a twin exists, and in which site, see [`home`].
     Home = 5, "home";
     /// Version floors of recreated twins, see [`home_slot`].
     HomeSlot = 6, "home_slot";
@@ -109,13 +109,13 @@ families! {
     Feature = 16, "feature";
     /// Rules, alarms, reminders, series and the queues of sinks, see [`automation`].
     Automation = 17, "automation";
-    /// See [`list_line`].
+    /// Lines of price lists that select twins by tags, see [`list_line`].
     ListLine = 18, "list_line";
-    /// See [`enrolment`].
+    /// Invitations and serial numbers of boxes, and group credentials, see [`enrolment`].
     Enrolment = 19, "enrolment";
-    /// See [`content`].
+    /// Metadata of contents, see [`content`].
     Content = 20, "content";
-    /// See [`person`].
+    /// People who have signed in, see [`person`].
     Person = 21, "person";
 }
 
@@ -135,7 +135,7 @@ impl Family {
         RowType::of(self, key).map_or(true, |row_type| row_type.is_backed_up)
     }
 
-    /// The format that a state file has once it holds a row of the family.
+    /// The minimum format of a state file that holds a row of the family.
     pub const fn file_format(self) -> u32 {
         if self.number() < Self::Feature.number() { FORMAT_VERSION } else { FORMAT_NAMED_FEATURES }
     }

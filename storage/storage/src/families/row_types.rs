@@ -1,7 +1,8 @@
-//! Every type of row, declared once: its keys, its owner, whether it is backed up, and the cluster feature that it needs.
+//! Every type of row, declared once: its keys, its owner, whether it is backed up, and the cluster feature that it
+//! needs.
 //!
-//! Site moves, deletion of twins and sites, backups and recoveries all follow these declarations. A row that has none is refused by a backup
-//! and by a recovery.
+//! Site moves, deletion of twins and sites, backups and recoveries all follow these declarations. Backups and
+//! recoveries refuse a row of an undeclared type.
 
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};
@@ -51,7 +52,7 @@ pub enum RowOwner {
     Placement,
 }
 
-/// The place where a row names its site.
+/// The part of a row that holds the id of its site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SiteLocator {
     /// The key: prefix, site, NUL, and anything.
@@ -68,8 +69,8 @@ macro_rules! row_types {
         impl RowType {
             $($(#[$doc])* pub const $constant: Self = $declaration;)*
 
-            /// All types. A move copies a site's rows in this order and installs them in the opposite one, so released types keep their
-            /// order.
+            /// All types. A move copies a site's rows in this order and installs them in reverse, so do not reorder
+            /// types that a release already has.
             pub const ALL: &[Self] = &[$(Self::$constant,)*];
         }
     };
@@ -165,7 +166,8 @@ row_types! {
     AGENDA = Self::automation("Agenda", &[4], RowOwner::Twin);
     /// The points of a twin's series.
     SERIES = Self::automation("Series", &[5], RowOwner::Twin);
-    /// A site's clock. A move installs this and the following types before the site's twins, which may take turns at once.
+    /// A site's clock. A move installs this and the following types before the site's twins, whose grains may run as
+    /// soon as they are installed.
     SITE_CLOCK = Self::automation("SiteClock", &[6], RowOwner::Site(SiteLocator::Key));
     /// The revision of the definitions that all twins of a site have seen.
     SITE_SWEEP = Self::automation("SiteSweep", &[7], RowOwner::Site(SiteLocator::Key));
@@ -191,11 +193,12 @@ row_types! {
     CODE = Self::automation("Code", &[14], RowOwner::Registry).needing(ClusterFeature::BEHAVIOURS);
     /// The counters of a site's mailbox and remote messages.
     MAILBOX = Self::automation("Mailbox", &[15], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
-    /// The cause of a turn of a twin's behaviour.
+    /// An item in a site's mailbox, which triggers a turn of a twin's behaviour.
     MAIL_ITEM = Self::automation("MailItem", &[16], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
     /// A message on its way to another site.
     REMOTE_MESSAGE = Self::automation("RemoteMessage", &[17], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
-    /// A block of a series' points. A move copies these before it seals the site, so a cell may hold some of a site that it does not have.
+    /// A block of a series' points. A move copies blocks before it seals the site, so a cell may hold blocks of a site
+    /// that belongs to another cell.
     SERIES_BLOCK = Self::automation("SeriesBlock", &[64], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::SERIES_BLOCKS);
     /// A site's tags and time zone. The row is deleted with the site's row in the registry.
     SITE_PROFILE = Self::automation("SiteProfile", &[65], RowOwner::Registry).needing(ClusterFeature::SITE_PROFILES);
@@ -222,7 +225,8 @@ impl RowType {
         Self { name, family, prefix: &[], is_singleton: false, owner, is_backed_up: true, feature: None }
     }
 
-    /// Declares a type in [`Family::Cluster`], which released formats share among many types. New types get a family of their own.
+    /// Declares a type in [`Family::Cluster`], which many released types share. Put new types into a family of their
+    /// own.
     const fn shared(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
         Self { prefix, ..Self::new(name, Family::Cluster, owner) }
     }

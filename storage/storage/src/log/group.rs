@@ -104,8 +104,8 @@ impl GroupLog {
         self.cell.get()
     }
 
-    /// Runs `change` on the view. Whatever it sends to the log thread goes out under the lock, so the
-    /// group's commands reach the FIFO in the order in which the view changed.
+    /// Runs `change` under the view's lock. Send commands to the log thread from within `change`, so that they reach
+    /// the FIFO in the order in which the view changed.
     pub(super) fn with_view<T>(&self, change: impl FnOnce(&mut LogView) -> T) -> T {
         change(&mut self.view.lock())
     }
@@ -304,7 +304,7 @@ impl LogView {
         self.tail.iter().skip(skip).take(count).map_while(within).collect()
     }
 
-    /// A number for the next append.
+    /// Allocates the sequence number of the next append.
     pub(super) fn next_seq(&mut self) -> u64 {
         self.last_seq += 1;
         self.last_seq

@@ -128,8 +128,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.group.read(start..end, LOG_READ_BYTES_MAX)
     }
 
-    /// Bounded in bytes, unlike the default, which would gather the whole range: at a restart that is
-    /// everything since the last checkpoint.
+    /// Reads in chunks of bounded size. The trait's default would load the whole range, which at a restart is the whole
+    /// log since the last checkpoint.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -203,7 +203,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         self.failure.check()?;
-        // Encoded here, once and outside every lock, so that groups do it in parallel.
+        // Encode here, once and outside every lock, so that groups encode in parallel.
         let mut bytes = 0;
         let mut encoded = Vec::new();
         let mut fresh = Vec::new();
@@ -212,7 +212,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             let index = entry.log_id.index;
             if let Some(next) = next.filter(|next| *next != index) {
-                // openraft looks for holes in debug builds only.
+                // openraft itself checks for gaps in the log only in debug builds.
                 let message = format!("log entry {index} is out of order: expected entry {next}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }

@@ -1,6 +1,6 @@
 //! The checkpointer: the only thread that writes `state.redb`.
 //!
-//! It also installs snapshots (`install`), so an installation never meets a running flush.
+//! It also installs snapshots (`install`), so an installation never runs concurrently with a checkpoint.
 
 use std::borrow::Cow;
 use std::io;
@@ -111,7 +111,8 @@ impl Checkpointer {
                 }
                 _ => self.shared.pace.hurry(),
             }
-            // Nothing more is applied while a budget is full, so no later entry would make the checkpoint hurry.
+            // Check the backlog here too. Applying an entry normally does that, but no entry is applied while a budget
+            // is full.
             self.shared.hurry_if_late();
             match command {
                 Err(RecvTimeoutError::Timeout) => drop(self.end_interval(&mut progress)),

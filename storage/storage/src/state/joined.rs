@@ -211,8 +211,10 @@ pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> 
 /// The values that must still be read from the file, as (row index, family index).
 type UnreadValueIndexes = Vec<(usize, usize)>;
 
-/// Overlays the dirty rows, as they stand under the lock, on a page read from the file. For a row that is new in the first family, the file
-/// may have rows in the others.
+/// Overlays the dirty rows on a page read from the file. The caller holds the group's lock.
+///
+/// A key that the first family has only among its dirty rows may still have values of the other families in the file.
+/// Their indexes are returned, for the caller to read them.
 fn overlay(
     view: &GroupView,
     families: &[Family],

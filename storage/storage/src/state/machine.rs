@@ -95,7 +95,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if responder.is_none() {
                 self.wait_for_dirty_budget().await?;
             }
-            // An entry with a responder was proposed here, and its rows are the grains'. Others are read back from the log.
+            // An entry with a responder was proposed on this node, and each of its rows has its own buffer, from a
+            // grain. Other entries may have been read from the log, and then their rows share one buffer.
             let buffers = if responder.is_some() { BufferOwnership::OfRows } else { BufferOwnership::OfEntry };
             let applied = self.group.apply(&entry, buffers, &self.shared);
             if let Some(responder) = responder {

@@ -1,8 +1,9 @@
-//! Writes a checkpoint in parts that fit the page cache: redb writes a page twice if a transaction outgrows half of its cache.
+//! Writes a checkpoint in parts that fit the page cache: redb writes a page twice if a transaction outgrows half of its
+//! cache.
 //!
-//! **Invariant:** only the last part is durable, and it carries what the checkpoint covers, so the checkpoint is atomic. A later durable commit
-//! or a clean close would persist earlier parts: nothing else is committed in between, no view is opened, and after a failure the file is
-//! abandoned.
+//! **Invariant:** only the last part is committed durably, and it holds the checkpoint's metadata, so the checkpoint is
+//! atomic. Any other durable commit or a clean close would persist the earlier parts alone. So between the parts
+//! nothing else is committed and no view is opened, and after a failure the file is abandoned.
 
 use std::sync::atomic::Ordering;
 
@@ -73,9 +74,11 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Frees the pages that the previous checkpoint has replaced. Its view still used them then, and only a durable commit frees them.
+    /// Frees the pages that the previous checkpoint replaced, with an empty durable commit. That checkpoint could not
+    /// free them, because the read view from before it was still open.
     ///
-    /// Otherwise the file holds a third copy of those pages, and each part's commit scans the replaced pages of all parts before it.
+    /// Otherwise the file holds a third copy of those pages, and each part's commit scans the replaced pages of all
+    /// parts before it.
     fn free_replaced_pages(&self) -> Result<(), redb::Error> {
         let mut write = self.database.begin_write()?;
         write.set_quick_repair(true);

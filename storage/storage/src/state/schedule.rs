@@ -1,10 +1,11 @@
-//! When a checkpoint is due.
+//! Decides when a checkpoint is due.
 //!
-//! A checkpoint rewrites a whole page for a single changed row, so it waits until it saves the disk more log than it costs, or until a bound
-//! forces it. Durability never depends on it: the log is synced before an ack, and is not purged past the checkpoint.
+//! A checkpoint may rewrite a whole page for a single changed row. So it is deferred until the log that it would cover
+//! is large compared with those pages, or until a limit forces it. Durability never depends on checkpoints: the log is
+//! synced before an ack, and is not purged past the last checkpoint.
 //!
-//! Other layouts of the tables saved too little to justify a migration. A node that has become idle writes a checkpoint at once, since no further
-//! change would share its pages.
+//! Other table layouts would save too few page writes to justify a migration. A node that has become idle writes a
+//! checkpoint at once, since waiting would put no further changes into the same pages.
 
 use crate::limits::{CHECKPOINT_AGE_MAX_INTERVALS, CHECKPOINT_LOG_BYTES_PER_ROW, STATE_PAGE_BYTES};
 
@@ -19,9 +20,9 @@ pub(super) struct Backlog {
     pub(super) age_intervals: u32,
     /// Dirty rows or log have reached the share of their budget that starts a checkpoint.
     pub(super) fills_budget: bool,
-    /// Nothing was applied during the interval, so no further change is about to share the pages.
+    /// Nothing was applied during the interval, so waiting would put no further changes into the same pages.
     pub(super) is_idle: bool,
-    /// A backup is under way. Its bounds assume a checkpoint in each interval.
+    /// A backup is running. Its limits on changed rows assume a checkpoint in each interval.
     pub(super) is_backup_running: bool,
     /// Free disk space, if it is known.
     pub(super) disk_free_bytes: Option<u64>,

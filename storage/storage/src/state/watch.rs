@@ -1,7 +1,8 @@
 //! Watches of the keys that a group's entries change, for caches and copies that follow its rows.
 //!
-//! **Invariant:** a key is noted under the lock under which its row is applied. So a row that was read after the watch began is either still as
-//! it was read, or its key is in the next drain, or the watch is lost.
+//! **Invariant:** a key is recorded under the same lock under which its row is applied. So a row that was read after
+//! the watch began is either unchanged, or its key is in the next drain, or the watch reports itself as lost (it
+//! overflowed, or a snapshot replaced the rows).
 
 use std::collections::HashSet;
 use std::sync::Arc;

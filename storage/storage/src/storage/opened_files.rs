@@ -218,7 +218,7 @@ impl OpenedFiles {
 
         let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFileKind::State))?;
 
-        // Check again, now that the directory is sure to exist.
+        // Query the free space again: at the first query, the directory may not have existed yet.
         space.refresh();
         let log_room = space.free_bytes().map(|free| free.saturating_add(self.openings.log_bytes));
         let log_bytes_max = log_budget_on_disk(options.log_bytes_max, log_room);

@@ -1,4 +1,4 @@
-//! Checkpoints, budgets, and what the log keeps until they are durable.
+//! Tests of checkpoints and budgets, and that the log keeps entries until a durable checkpoint covers them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn too_many_dirty_rows_trigger_an_early_checkpoint() {
     let mut entries = vec![barrier(1, 0, 0)];
     entries.extend((1..30).map(|n| batch(1, n, n, vec![put(&format!("k{n}"), &value)])));
     apply(&mut state_machine, entries).await;
-    // The interval is an hour: only the budget can have asked for it.
+    // The checkpoint interval is an hour, so only the dirty rows' budget can trigger this checkpoint.
     let early = durable.wait_for(|id| id.is_some_and(|id| id.index > 0));
     tokio::time::timeout(TIMEOUT, early).await.expect("in time").expect("open");
 }

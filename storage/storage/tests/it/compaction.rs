@@ -14,7 +14,7 @@ use twin_storage::{
 use crate::sealed::sealed;
 use crate::world::{CELL, append, apply, barrier, batch, bytes, delete, fresh, log_id, put, state_database};
 
-/// Number of entries that put rows. As many further entries delete all rows but the first of each.
+/// Number of entries that put rows. Each is matched by a later entry that deletes all of its rows but the first.
 const ENTRIES: u64 = 100;
 const ROWS_PER_ENTRY: u64 = 50;
 const APPLIED: u64 = 2 * ENTRIES;

@@ -92,7 +92,7 @@ async fn the_corpus_is_written() {
     corpus().write("summed_file", "state", &parts.concat());
 }
 
-/// Builds a backup with one frame of each kind.
+/// Builds a backup with a file and one group of rows.
 fn backup(rows: Vec<u8>) -> Vec<u8> {
     let manifest = BackupManifest {
         node: "00".repeat(16),

@@ -218,7 +218,7 @@ async fn corrupt_page_in_log_redb_is_reported_at_startup() {
     assert!(told > 0);
 }
 
-/// A page can be well-formed and still wrong: its checksum shows it.
+/// A flipped bit in a value leaves the page well-formed, so only the page's checksum reveals it.
 #[test]
 fn flipped_bit_in_a_log_redb_value_is_detected() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -164,7 +164,8 @@ async fn storage_blocked_by_a_full_disk_can_be_stopped() {
     }
 }
 
-/// The previous run filled its slot and was waiting for another. The next runs must start without a single free byte.
+/// The first run stops while its log waits for space for another slot. Later runs must start, vote and write a barrier
+/// without a single free byte.
 #[tokio::test(flavor = "multi_thread")]
 async fn restart_succeeds_on_a_completely_full_disk() {
     let disk = FaultyDisk::new();

@@ -110,7 +110,7 @@ fn swapped_files_are_refused() {
     assert!(matches!(error, OpenError::Replaced { .. }), "{error}");
 }
 
-/// An error that called the file foreign would lead the operator to move away what is left of it.
+/// The error must not call the file foreign, or the operator would move away a file that may still hold data.
 #[tokio::test]
 async fn corrupt_state_header_is_reported_with_restore_advice() {
     let (directory, storage) = fresh();
@@ -123,8 +123,8 @@ async fn corrupt_state_header_is_reported_with_restore_advice() {
         damaged[..bytes].fill(0);
         std::fs::write(&path, damaged).expect("written");
         let error = refused(directory.path());
-        // Without its first checksum block, so small a file is unrecognizable, and only the other files show that it
-        // was ours.
+        // Once its first checksum block is zeroed too, this small file is unrecognizable. Only the other files then
+        // show that it was a Twinmesh file.
         let is_told = if is_known { "state.redb is corrupt" } else { "or its header is corrupt" };
         let said = error.to_string();
         assert!(said.contains(is_told) && said.contains("twind restore --from FILE"), "{bytes} bytes: {said}");
@@ -371,7 +371,8 @@ async fn truncated_journal_is_refused_at_any_length() {
     assert_eq!(last, Some(log_id(1, 19)));
 }
 
-/// This includes the newer copy, which alone has the opening number of the last frames, and a copy's version field.
+/// Damages each copy in turn, including its version field. The newer copy matters most, since it alone has the opening
+/// number of the last frames.
 #[tokio::test]
 async fn one_damaged_copy_of_the_header_loses_nothing() {
     let (directory, storage) = fresh();

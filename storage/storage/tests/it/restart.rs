@@ -90,7 +90,8 @@ async fn purging_bounds_the_log_scanned_after_a_crash() {
             purges += 1;
         }
     }
-    // These 50 MB are purged several times, long before a thousand entries or half of the budget.
+    // The log's size alone triggers the purges: these 50 MB are under a thousand entries, and far below half of the
+    // budget.
     assert!(purges >= 4, "purged {purges} times");
     let copy = crash_copy(directory.path());
     let opened = OpenedFiles::open(options(copy.path())).expect("ours").openings();

@@ -134,8 +134,8 @@ async fn written(uncovered: u64) -> (TempDir, Vec<u8>, Vec<usize>) {
     (directory, whole, frames)
 }
 
-/// After a clean shutdown, the loss of any frame is detected. After a crash, only that of frames up to the last
-/// checkpoint.
+/// After a clean shutdown, any zeroed tail is detected. After a crash, the tail must include a frame from before the
+/// last checkpoint.
 #[tokio::test]
 async fn zeroed_journal_tail_is_refused_if_a_checkpoint_covers_it() {
     for uncovered in [0, 3] {

@@ -145,7 +145,7 @@ async fn key_without_encryption_request_keeps_the_existing_mode() {
 #[tokio::test]
 async fn no_nonce_is_used_twice_under_a_key() {
     let directory = tempfile::tempdir().expect("a directory");
-    // Each round also continues a copy of the directory, which uses the same salt numbers with different salts.
+    // Each iteration also writes to a copy of the directory, which uses the same salt numbers with different salts.
     let (mut salts, mut used) = (Vec::new(), 0);
     let mut first = 1;
     for round in 0..4 {

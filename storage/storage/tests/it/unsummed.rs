@@ -53,7 +53,7 @@ async fn start_adds_checksums_even_after_an_interrupted_conversion() {
     }
 }
 
-/// A damaged page would otherwise get a valid checksum.
+/// The conversion must verify the file first, or a damaged page would get a valid checksum.
 #[tokio::test]
 async fn corrupt_file_is_refused_instead_of_checksummed() {
     let (directory, storage) = fresh();

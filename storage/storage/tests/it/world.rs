@@ -18,7 +18,7 @@ use twin_summed_file::ChecksummedFile;
 
 pub(crate) const CELL: CellId = CellId::new(1);
 pub(crate) const OTHER: CellId = CellId::new(2);
-/// The timeout for every wait in these tests.
+/// The timeout for operations that should complete.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A storage whose checkpoints happen only when asked for.
@@ -84,7 +84,7 @@ pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Appends and waits until it is durable.
+/// Appends entries, and waits until they are durable.
 pub(crate) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
     let (sent, flushed) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(sent)).await.expect("the storage is open");

@@ -19,7 +19,7 @@ use crate::space::FileSpace;
 /// A slot whose live entries fill less than 1/N of it is emptied by relocating them, before the file grows.
 const SPARSE_PART: u64 = 4;
 
-/// The least number of full frames that fit into a slot.
+/// Minimum number of full frames that fit into a slot. Lowers the frame size in journals with small slots.
 const FRAMES_A_SLOT_MIN: u64 = 8;
 
 /// A fixed-size segment of the journal.

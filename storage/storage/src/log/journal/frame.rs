@@ -31,7 +31,8 @@ const CHECKED_FROM: usize = 8;
 pub(in crate::log) enum JournalItemKind {
     /// The metadata of all groups. Starts each slot, and is written again when a group is dropped.
     Begin = 0,
-    /// An entry. A second copy of an existing entry was relocated here from a slot that is to be reused.
+    /// A log entry. If its index is already in the log, it is a copy that was relocated from a slot that is to be
+    /// reused.
     Entry = 1,
     /// The vote.
     Vote = 2,

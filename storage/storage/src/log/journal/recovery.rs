@@ -128,7 +128,7 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
 struct SlotFrameReader<'a> {
     file: &'a dyn StorageBackend,
     sequence: u64,
-    /// The highest opening that a frame may have.
+    /// The highest opening number that a valid frame may have: that of the file's header.
     opening_max: u64,
     at: u64,
     /// End of the slot.

@@ -12,8 +12,9 @@
 //!    point** in time. The other rows have not changed since they were last read, so they match that checkpoint too.
 //!
 //! A row may therefore occur several times, and its last occurrence wins; a deleted row occurs as a tombstone. A backup
-//! first requests a checkpoint, so it includes everything that was acknowledged before it began. The directory comes
-//! last, so that it contains everything that the cells refer to.
+//! first requests a checkpoint, so it includes everything that was acknowledged before it began. Groups are read in
+//! descending order, so the first cell comes after the further cells, and its directory contains everything that they
+//! refer to.
 //!
 //! For a backup of several cells, the caller chooses the point of each [`part`].
 //!

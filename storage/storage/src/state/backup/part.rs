@@ -1,4 +1,5 @@
-//! One group's part of a backup of several cells. The caller fixes its point, together with those of the other parts.
+//! One group's part of a backup of several cells. The caller fixes the part's *point* (the checkpoint whose state it
+//! captures) together with those of the other parts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::tracking::RowName;
 use crate::limits::BACKUP_CHUNK_BYTES;
 use crate::state::base::CheckpointView;
 
-/// A group whose changes are tracked until [`Self::fix_point`]. From then on the part holds a read transaction: drop it soon.
+/// The backup of one group, which tracks changed rows until [`Self::fix_point`]. From then on it holds a read
+/// transaction, so drop it soon.
 pub struct BackupPart {
     backup: Backup,
     group: CellId,
@@ -56,7 +58,7 @@ impl BackupPart {
         Ok(())
     }
 
-    /// Queues rows by their keys, to be read at the point if they exist there. Blocks.
+    /// Queues those of the given keys that exist in the checkpoint that [`Self::fix_point`] chose. Blocks.
     pub fn queue_existing(&mut self, rows: Vec<BackupRow>) -> Result<(), BackupError> {
         let point = self.point.as_ref().ok_or(BackupError::Malformed("rows were requested before the point"))?;
         let mut whole_key = Vec::new();

@@ -23,7 +23,7 @@ use crate::state::checkpoint::CheckpointCommand;
 use crate::state::group::StateShared;
 use crate::state::tables::row_key;
 
-/// The tracker number of the exclusive backup. Only parts may run beside it.
+/// The tracker number of the exclusive backup, of which only one may run. Each [`BackupPart`] gets a higher number.
 const EXCLUSIVE: u64 = 0;
 
 /// The reason why a backup cannot begin or go on.
@@ -112,7 +112,8 @@ pub struct Backup {
     shared: Arc<StateShared>,
     /// The key of this backup's change tracker.
     number: u64,
-    /// The groups still to be read. They are popped from the end, so the directory is read last.
+    /// The groups still to be read, in ascending order. They are popped from the end, so the first cell, which holds
+    /// the directory, is read after the further cells.
     groups: Vec<CellId>,
     /// The key prefix of the group that is being read. It cannot go stale: the backup fails if the group's rows are
     /// replaced.
@@ -144,7 +145,7 @@ impl BackupSource {
         Self { shared }
     }
 
-    /// Begins a backup. Everything applied before is in it.
+    /// Begins a backup of all groups, which includes every entry that was applied before the call.
     pub async fn begin(&self) -> Result<Backup, BackupError> {
         self.begin_with(true, |_| true).await
     }
@@ -154,7 +155,8 @@ impl BackupSource {
         self.begin_with(true, |other| other == group).await
     }
 
-    /// Begins a group's part of a backup of several cells. Parts exclude no other backup, as one node may lead several cells.
+    /// Begins a group's part of a backup of several cells. Parts may run concurrently with any other backup, as one
+    /// node may lead several cells.
     pub async fn begin_part(&self, group: CellId) -> Result<BackupPart, BackupError> {
         Ok(BackupPart::new(self.begin_with(false, |other| other == group).await?, group))
     }
@@ -168,7 +170,8 @@ impl BackupSource {
                 return Err(BackupError::UnderWay);
             }
             trackers.insert(number, BackupChangeTracker::default());
-            // In ascending order. They are popped from the end, so group 0, the directory, is read last.
+            // In ascending order. They are popped from the end, so the first cell, which holds the directory, is read
+            // after the further cells.
             let groups = self.shared.groups.read().keys().copied().filter(|group| wants(*group)).collect();
             Backup {
                 shared: Arc::clone(&self.shared),
@@ -238,7 +241,7 @@ impl Backup {
         }
     }
 
-    /// Is the point of the last group fixed?
+    /// Whether the last group's point in time is fixed, so that later writes no longer affect the backup.
     pub fn has_point(&self) -> bool {
         matches!(self.phase, BackupPhase::Next) && self.groups.is_empty()
     }

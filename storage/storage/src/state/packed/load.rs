@@ -1,4 +1,5 @@
-//! Reads whole twins: from their packed copies, or from the file, and then with their neighbours.
+//! Reads whole twins, from their packed copies or from the file. Reads from the file may also pack neighbouring twins
+//! (read-ahead).
 
 use std::sync::Arc;
 
@@ -69,7 +70,8 @@ impl GroupReader {
         self.group.view.read().packed.as_ref().map_or(0, PackedTwins::count)
     }
 
-    /// Evicts up to `count` random packed twins, until `bytes` are free. No entry is applied meanwhile.
+    /// Evicts up to `count` random packed twins, until `bytes` are freed. Holds the group's lock, which blocks the
+    /// applying of entries.
     pub fn evict_packed(&self, count: usize, bytes: u64) {
         if let Some(packed) = &mut self.group.view.write().packed {
             packed.evict(count, bytes);
@@ -88,7 +90,7 @@ impl GroupReader {
         self.group.view.write().packed.take()
     }
 
-    /// The node's counts of dirty rows and packed twins.
+    /// The node's budgets, which track the memory of dirty rows and packed twins.
     pub fn budgets(&self) -> &StorageBudgets {
         &self.shared.budgets
     }

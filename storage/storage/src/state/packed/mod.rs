@@ -1,7 +1,8 @@
 //! Packed twins: a write-through cache of twins' rows, from which a leader activates a twin without reading the file.
 //!
-//! **Invariant:** a packed twin equals the twin's applied rows. It is inserted and changed under the lock under which entries are applied, so
-//! it does not matter who wrote a row, or whether a chain broke.
+//! **Invariant:** a packed twin equals the twin's applied rows. It is inserted and updated under the same lock under
+//! which entries are applied. So it stays correct whichever code or leader wrote a row, and even if a chain of entries
+//! broke.
 
 mod load;
 mod table;

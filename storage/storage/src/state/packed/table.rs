@@ -24,7 +24,8 @@ struct HotRow {
     was_loaded: AtomicBool,
 }
 
-/// A layer of dirty rows, and the bytes of its hot rows that packed twins share. These count as dirty only.
+/// A layer of dirty rows, and the bytes of its hot rows that packed twins share. Those bytes are charged to the dirty
+/// rows, not to the packed twins.
 struct SharedLayer {
     number: u32,
     bytes: u64,
@@ -35,7 +36,7 @@ pub(in crate::state) struct PackedTwins {
     shards: Vec<IndexMap<ColdRows, HotRow, RandomState>>,
     hasher: RandomState,
     count: usize,
-    /// Counts evictions. Its hash chooses the next twin.
+    /// Number of eviction attempts so far. Its hash picks the next twin to evict.
     draws: u64,
     /// The memory that is not shared with dirty rows. `charged_bytes` is the amount last reported to `budgets`.
     own_bytes: u64,

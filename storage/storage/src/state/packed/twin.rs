@@ -32,7 +32,7 @@ pub(super) type Rows<T> = [Option<T>; ROW_TYPES.len()];
 pub struct StoredTwin {
     /// The twin's own rows.
     pub rows: TwinRows,
-    /// The row of its automation.
+    /// The twin's automation row: its reminders, rule states and alarms.
     pub agenda: Option<Bytes>,
     /// The twin has stayed packed since an earlier load, so its rows are known to be readable.
     pub is_reloaded: bool,

@@ -45,7 +45,8 @@ async fn check_accepts_writes(storage: Storage, disk: &FaultyDisk, witnesses: &[
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let state = log.get_log_state().await.expect("readable");
     let index = state.last_log_id.map_or(0, |last| last.index + 1);
-    // Without witnesses the first opening failed, so the log must be empty.
+    // There are no witnesses (records of attempted writes) if the script could not open the storage, so the log must be
+    // empty.
     if witnesses.is_empty() {
         assert_eq!(index, 0, "{when}: a file that was never opened holds something");
     }

@@ -1,4 +1,4 @@
-//! Power cuts: a fixed script of all storage operations, cut at each disk call, and random scripts from a seed.
+//! Power cuts: a fixed script of storage operations, cut at its disk calls, and random scripts from a seed.
 
 mod chance;
 mod cuts;

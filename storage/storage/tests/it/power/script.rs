@@ -1,5 +1,5 @@
-//! A short script of everything that a node does with its storage: votes, rounds of one group and of several,
-//! checkpoints, purges, a new term that truncates, a snapshot installation, a dropped group, and a clean shutdown.
+//! A short script of a node's main storage operations: votes, log rounds of one group and of several, checkpoints,
+//! purges, a new term that truncates, a snapshot installation, a dropped group, and a clean shutdown.
 
 use std::io;
 use std::sync::Arc;

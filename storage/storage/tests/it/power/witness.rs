@@ -1,4 +1,5 @@
-//! Records what the script saw of one group before the power cut, and checks that the files agree.
+//! Witnesses: each records the writes to one group that a script attempted and saw acknowledged before the power cut,
+//! and then checks the recovered files against them.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ pub(crate) struct Witness {
     log_acked: usize,
     purge_tried: Option<LogId>,
     states: Vec<State>,
-    /// The newest state that a checkpoint is known to hold.
+    /// Index in `states` of the newest state that a checkpoint is known to hold.
     checkpointed: usize,
     committed: Vec<Option<LogId>>,
     drop_tried: bool,
