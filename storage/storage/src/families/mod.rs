@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_round_trips() {
+    fn twin_directory_and_cluster_keys_round_trip() {
         let twin = TwinId::new("shelf-1*'(a)").expect("a valid id");
         let site = SiteId::new("store.17").expect("a valid id");
         let gateway = GatewayId { site: site.clone(), name: GatewayName::new("bs-3").expect("a valid name") };
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_backed_up_under_a_key_that_the_previous_release_skips() {
+    fn twin_history_is_backed_up_under_a_key_that_the_previous_release_skips() {
         let lamp = TwinId::new("lamp-7").expect("a valid id");
         let key = cluster::history(&lamp);
         assert_eq!(cluster::decode(&key), Ok(cluster::ClusterRowKind::History(lamp)));

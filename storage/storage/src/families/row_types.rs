@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn declarations_describe_the_keys_that_are_written() {
+    fn row_type_key_helpers_match_the_keys_that_families_build() {
         let (site, twin) = (SiteId::new("store-1").expect("valid"), TwinId::new("label-1").expect("valid"));
         let progress = cluster::change_twin(7, &site, &twin);
         let row_type = RowType::CHANGE_TWIN;

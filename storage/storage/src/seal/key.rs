@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_64_hexadecimal_digits_and_is_never_shown() {
+    fn state_key_needs_64_hex_digits_and_debug_output_hides_it() {
         let text = "00112233445566778899aabbccddeeffFFeeddccbbaa99887766554433221100";
         let key = StateKey::from_text(&format!(" {text}\n")).expect("a key");
         assert_eq!(format!("{key:?}"), "StateKey(..)");

@@ -190,7 +190,7 @@ async fn backup_is_point_in_time_per_group_under_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_events_are_never_backed_up() {
+async fn backup_omits_stored_events_written_before_or_during_it() {
     let (_directory, storage) = fresh();
     let mut group = Written::new(&storage, CELL).await;
     let put = |key, value: &str| RowChange::put(Family::Cluster, key, bytes(value));

@@ -86,7 +86,7 @@ impl Disk for InterruptedDisk {
 }
 
 #[tokio::test]
-async fn compaction_returns_space_without_the_key_and_an_interrupted_one_loses_nothing() {
+async fn compaction_shrinks_encrypted_files_without_the_state_key_and_survives_interruption() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     grow_and_delete(path).await;

@@ -130,7 +130,7 @@ async fn assert_has_failed(storage: &Storage, index: u64) {
 }
 
 #[tokio::test]
-async fn reading_a_corrupt_page_fails_the_storage_with_advice() {
+async fn reading_a_corrupt_page_fails_the_storage_with_restore_advice() {
     let whole = written().await;
     for how in Damage::ALL {
         for (first, part) in [(0, 1), (1, 7), (40, 1000), (60, 1000)] {

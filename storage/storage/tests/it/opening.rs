@@ -149,7 +149,7 @@ fn newer_format_is_refused_with_its_version() {
 }
 
 #[test]
-fn a_file_of_the_first_format_gets_the_tables_that_came_later() {
+fn state_file_of_format_1_is_upgraded_on_opening() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
@@ -171,7 +171,7 @@ fn a_file_of_the_first_format_gets_the_tables_that_came_later() {
 }
 
 #[tokio::test]
-async fn a_lost_log_file_is_noticed() {
+async fn missing_empty_or_recreated_log_redb_is_refused() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     append(&mut group.log, vec![barrier(1, 0, 0)]).await;
@@ -212,7 +212,7 @@ async fn a_lost_log_file_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_lost_journal_is_noticed_also_if_nothing_was_checkpointed() {
+async fn missing_journal_is_refused_even_without_a_checkpoint() {
     let (directory, storage) = fresh();
     append(&mut storage.group(CELL).log, vec![barrier(1, 0, 0)]).await;
     drop(storage);
@@ -265,7 +265,7 @@ fn pre_journal_log_format_is_refused_with_backup_advice() {
 }
 
 #[tokio::test]
-async fn a_lost_state_file_is_noticed() {
+async fn missing_state_file_is_refused_once_the_log_is_purged() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     let entries: Vec<_> = (0..10).map(|n| barrier(1, n, n)).collect();
@@ -280,7 +280,7 @@ async fn a_lost_state_file_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_damaged_file_never_panics() {
+async fn opening_a_corrupt_or_truncated_file_does_not_panic() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     let entries: Vec<_> = (0..100).map(|n| barrier(1, n, n)).collect();
@@ -351,7 +351,7 @@ async fn corrupt_durable_frame_is_never_mistaken_for_a_torn_write() {
 }
 
 #[tokio::test]
-async fn truncated_journal_is_refused_at_any_length() {
+async fn truncated_journal_is_refused_at_sampled_lengths() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     for n in 0..20 {
@@ -374,7 +374,7 @@ async fn truncated_journal_is_refused_at_any_length() {
 /// Damages each copy in turn, including its version field. The newer copy matters most, since it alone has the opening
 /// number of the last frames.
 #[tokio::test]
-async fn one_damaged_copy_of_the_header_loses_nothing() {
+async fn one_damaged_copy_of_the_journal_header_loses_no_entry() {
     let (directory, storage) = fresh();
     // The header changes during the first rounds, so the last frames have the newest copy's opening number.
     for n in 0..3 {

@@ -73,7 +73,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
 
     #[test]
-    fn loads_see_every_write_deletion_and_checkpoint(steps in prop::collection::vec((0..12_u8, 0..12_usize, 0..TYPES.len()), 200)) {
+    fn packed_twins_match_applied_rows_under_random_writes_and_evictions(steps in prop::collection::vec((0..12_u8, 0..12_usize, 0..TYPES.len()), 200)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let (_directory, storage) = fresh();
             let mut machine = storage.group(CELL).state_machine;

@@ -25,7 +25,7 @@ fn holding() -> (FaultyDisk, Storage) {
 }
 
 #[tokio::test]
-async fn many_groups_share_a_durable_commit() {
+async fn concurrent_appends_of_many_groups_share_a_log_round() {
     const GROUPS: u32 = 64;
     let (disk, storage) = holding();
     let before = storage.stats().rounds.get();
@@ -92,7 +92,7 @@ async fn committed_id_is_flushed_when_the_log_is_idle() {
 }
 
 #[tokio::test]
-async fn committed_and_purge_force_no_round_of_their_own() {
+async fn saving_committed_ids_forces_no_log_round() {
     let (disk, storage) = holding();
     let mut log = storage.group(CELL).log;
     append(&mut log, vec![barrier(1, 0, 0)]).await;
@@ -111,7 +111,7 @@ async fn committed_and_purge_force_no_round_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_vote_is_durable_when_it_is_granted() {
+async fn vote_is_durable_once_save_vote_returns() {
     let (directory, storage) = fresh();
     let vote: Vote = impls::Vote { leader_id: LeaderId { term: 7, voted_for: 3 }, committed: true };
     storage.group(CELL).log.save_vote(&vote).await.expect("durable");

@@ -56,7 +56,7 @@ fn contains(file: &Path, text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn values_are_encrypted_and_plaintext_keys_are_only_in_the_state_file() {
+async fn values_are_encrypted_and_plaintext_row_keys_are_only_in_the_state_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = open(directory.path());
     write(&storage, 1, 20).await;
@@ -117,7 +117,7 @@ async fn missing_key_wrong_key_and_late_encryption_are_refused() {
 
 /// An operator may have a key for other secrets without asking to encrypt the state.
 #[tokio::test]
-async fn key_without_encryption_request_keeps_the_existing_mode() {
+async fn state_key_alone_neither_enables_nor_disables_encryption() {
     let key_alone = |directory: &Path, key| {
         let mut options = sealed(directory, key);
         options.seal.as_mut().expect("a key").is_wanted = false;
@@ -143,7 +143,7 @@ async fn key_without_encryption_request_keeps_the_existing_mode() {
 }
 
 #[tokio::test]
-async fn no_nonce_is_used_twice_under_a_key() {
+async fn nonces_are_unique_within_a_file_and_each_opening_adds_a_salt() {
     let directory = tempfile::tempdir().expect("a directory");
     // Each iteration also writes to a copy of the directory, which uses the same salt numbers with different salts.
     let (mut salts, mut used) = (Vec::new(), 0);

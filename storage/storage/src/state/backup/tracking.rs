@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_replaced_ends_the_backup() {
+    fn replacing_the_tracked_group_fails_the_backup() {
         let mut tracking = BackupChangeTracker::default();
         tracking.begin(GROUP);
         tracking.replaced(CellId::new(9));

@@ -169,7 +169,7 @@ mod tests {
     use crate::{Storage, StorageOptions};
 
     #[tokio::test]
-    async fn rows_that_were_read_before_a_checkpoint_are_not_packed() {
+    async fn rows_read_from_a_superseded_checkpoint_are_not_packed() {
         let directory = tempfile::tempdir().unwrap();
         let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
         let cell = CellId::new(1);

@@ -210,7 +210,7 @@ mod tests {
     use crate::Family;
 
     #[test]
-    fn a_hot_row_counts_only_while_no_dirty_row_shares_it() {
+    fn hot_row_is_charged_to_packed_bytes_only_while_not_dirty() {
         let budgets = Arc::new(crate::budgets::tests::budgets(0));
         let mut packed = PackedTwins::new(&budgets);
         packed.insert(b"a", &std::array::from_fn(|_| Some("1".into())), &DirtyRows::default(), None);

@@ -76,7 +76,7 @@ async fn cut_all(sent: &Sent, cuts: PowerCuts, first: u64, step: u64) -> u64 {
 }
 
 #[test]
-fn a_power_cut_at_any_call_loses_nothing_acked_and_the_files_open() {
+fn power_cuts_in_the_fixed_script_lose_no_acked_write() {
     let cuts = PowerCuts::from_environment(STRIDE);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let sent = runtime().block_on(sent());

@@ -89,7 +89,7 @@ fn covered(disk: &FaultyDisk, when: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn a_power_cut_between_parts_leaves_the_old_rows_or_the_new_ones() {
+async fn multi_part_checkpoint_and_snapshot_install_are_atomic_under_power_cuts() {
     let snapshot = snapshot().await;
     let cuts = PowerCuts::from_environment(16);
     for job in [Job::Checkpoint, Job::Install] {
@@ -114,7 +114,7 @@ async fn a_power_cut_between_parts_leaves_the_old_rows_or_the_new_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_fills_between_parts_delays_the_job_and_a_stop_keeps_the_old_rows() {
+async fn full_disk_delays_a_checkpoint_or_snapshot_install_and_giving_up_keeps_the_old_rows() {
     let snapshot = snapshot().await;
     for (job, gets_room) in
         [(Job::Checkpoint, true), (Job::Checkpoint, false), (Job::Install, true), (Job::Install, false)]
