@@ -99,7 +99,8 @@ fn add_version(out: &mut Vec<u8>, version: Version) {
 pub(crate) fn desired_patches(delta: DesiredDelta) -> (Option<Vec<u8>>, Vec<u8>) {
     let DesiredDelta { to, ops, renewed, .. } = delta;
     let removals: Vec<Op> = renewed.into_iter().map(|path| Op::Remove { path }).collect();
-    // The object was removed and then recreated, so there is a version between the device's and `to`.
+    // A path in `renewed` was removed and then recreated, so version `to - 1` is newer than the device's. The patch of
+    // removals gets that version.
     let before = Version::new(to.get() - 1);
     ((!removals.is_empty()).then(|| desired_patch(removals, before)), desired_patch(ops, to))
 }

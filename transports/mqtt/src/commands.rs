@@ -108,7 +108,7 @@ async fn answer(
     link: &DeviceMailbox,
 ) -> Result<Result<CommandAnswer, Refusal>, DisconnectReason> {
     let (reply, answered) = oneshot::channel();
-    // The send fails if the session has ended.
+    // The send fails, harmlessly, if the session has ended and no longer waits for the answer.
     backend.submit(device, command, bytes, ReplyHandle::once(move |answer| drop(reply.send(answer))));
     tokio::select! {
         biased;

@@ -130,8 +130,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let updated = self.stored.after_delivery(self.login.dialect, self.delivered, version);
         let is_behind = updated != self.stored;
         if is_behind && self.login.dialect == TopicDialect::Plain {
-            // Store the lag first, so that the twin never shows a version as delivered over Azure's topics that was
-            // not.
+            // First store how far Azure's dialect is behind. Otherwise a version that was delivered only over the plain
+            // topics could count as delivered over Azure's too.
             self.store_subscriptions(updated).await?;
         }
         let command = TwinCommand::DesiredDelivered { gateway: self.commands.sender.gateway.clone(), version };

@@ -64,11 +64,12 @@ fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSen
 
 /// Submits a command without waiting, and retries it while the cell is busy.
 fn submit_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, command: TwinCommand, until: Instant) {
-    // The runtime of the connection's task. There is none if the node has stopped.
+    // Keep the current runtime, on which the reply's callback spawns the retry. There is none if the node has stopped.
     let runtime = Handle::try_current();
     let retry = (backend.clone(), device.clone(), command.clone());
     let answered = ReplyHandle::once(move |answer| {
-        // Do not retry after a loss of leadership: the next leader knows which connections it has.
+        // Retry only after `Busy`, not after a loss of leadership: the next leader knows which devices are connected to
+        // it.
         let busy = answer.err().filter(|refusal| matches!(refusal, Refusal::Busy { .. }));
         let next = busy.and_then(|refusal| refusal.retry_after()).map(|after| Instant::now() + after);
         let (Some(next), Ok(runtime)) = (next.filter(|next| *next <= until), runtime) else { return };

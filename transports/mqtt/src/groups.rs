@@ -1,6 +1,7 @@
 //! Admits devices by a group key or a group's CA.
 //!
-//! A login proves the secret first. Whether the device is in the group depends on its twin's site, which is read afterwards.
+//! A login has two steps. First the device proves that it holds a key or certificate of some group. Then its twin is
+//! read, because membership of the group also depends on the twin's site.
 
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
@@ -35,7 +36,8 @@ impl GroupEvidence {
         groups.iter().any(|group| group.covers(device, site) && is_proven(group))
     }
 
-    /// Checks the device's twin at login. A leaked group key must not take over devices that gateways serve.
+    /// Checks at login that a group credential covers the device in its twin's site, and that no real gateway serves
+    /// the device. A leaked group key must not take over devices that gateways serve.
     pub(crate) fn check(&self, groups: &[GroupCredential], device: &TwinId, twin: &Office) -> Result<(), String> {
         if !self.is_admitted(groups, device, &twin.site) {
             let site = &twin.site;
@@ -59,9 +61,9 @@ pub(crate) fn keys_of(groups: &[GroupCredential], device: &TwinId) -> Vec<Device
     groups.iter().filter_map(key).collect()
 }
 
-/// Verifies a client's chain against each group CA; `None` if there is no such CA.
+/// Verifies a client's certificate chain against each group CA; `None` if no group credential has a CA.
 ///
-/// The node that terminates TLS does this, so that it forwards only the result, whose size is bounded, and not the chain.
+/// The node that terminates TLS calls this. It then forwards only the result, whose size is bounded, and not the chain.
 pub(crate) fn verify_chain(
     groups: &[GroupCredential],
     chain: &[CertificateDer<'_>],

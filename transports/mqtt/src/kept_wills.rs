@@ -32,7 +32,7 @@ use crate::will::will_message;
 struct PendingWill {
     device: TwinId,
     attachment: AttachmentNo,
-    /// The leadership of the device's cell under which the wait began.
+    /// The cell, lineage and term in which this node led the device's cell when the will began to wait.
     owner: OwnerClock,
     /// The time at which the will is due, by the monotonic clock.
     due_at: Duration,
@@ -73,7 +73,7 @@ impl RefusedWills {
     }
 }
 
-/// The wills that were stored before this node's current leadership, which `lead` identifies.
+/// The wills that were stored before this node became leader. `lead` identifies that period of leadership.
 #[derive(Debug)]
 struct InheritedWills {
     lead: u64,

@@ -32,17 +32,16 @@ pub const PONGS_MAX: usize = 8;
 /// Largest payload of an outgoing WebSocket frame, because each frame is copied. A larger packet is split into several
 /// frames.
 pub const WRITTEN_FRAME_BYTES_MAX: usize = 16 * 1024;
-/// Most unauthenticated connections. Beyond this, the oldest connection of the source with the most connections is
-/// evicted.
+/// Most unauthenticated connections. Beyond this, the source address with the most connections loses its oldest one.
 pub const UNAUTHENTICATED_MAX: usize = 512;
-/// Most connections that wait for one of those [`UNAUTHENTICATED_MAX`] slots: as many as are admitted in a second.
+/// Most connections that wait for one of the [`UNAUTHENTICATED_MAX`] slots: as many as are admitted in a second.
 /// Further connections stay in the kernel's backlog, or must retry.
 pub const WAITING_MAX: usize = 4 * UNAUTHENTICATED_MAX;
 /// Time for which an unauthenticated connection keeps its slot before it may be evicted for a waiting one: two round
 /// trips of 100 ms, plus TLS.
 ///
-/// After a restart, a node therefore admits at least 2,000 devices a second, and it takes as many idle connections a
-/// second to keep others waiting.
+/// With [`UNAUTHENTICATED_MAX`] slots, a restarted node therefore admits at least 2,000 devices a second. An attacker
+/// must open 2,000 idle connections a second to keep devices waiting.
 pub const SIGN_IN_MIN: Duration = Duration::from_millis(250);
 /// Timeout for the TLS handshake and authentication together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,8 +64,8 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most QoS 1 messages that await a client's PUBACK, the same as AWS's in-flight limit. Further desired changes wait,
 /// and may be combined into one.
 pub const UNCONFIRMED_MAX: u16 = 100;
-/// Delay after a QoS 0 message from which any packet of the device counts as its confirmation. No packet is in flight
-/// this long, so the connection was still alive when the message was sent.
+/// Time after a QoS 0 message is sent, from which any packet of the device counts as its acknowledgement. No packet is
+/// in flight this long, so the packet proves that the connection was still alive when the message was sent.
 pub const QOS0_CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for connections to close, when the node stops or a QUIC session has ended.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,7 +102,8 @@ pub const CLIENT_FILTERS_MAX: usize = 50;
 pub const CLIENT_TOPIC_BYTES_MAX: usize = 256;
 /// Longest name of a shadow. AWS's limit.
 pub const SHADOW_NAME_BYTES_MAX: usize = 64;
-/// Attempts to commit a job's status. One fails only if another client has written the twin between the read and the write.
+/// Most attempts to commit the status of an AWS job. An attempt is repeated only if another client wrote the twin
+/// between the read and the write.
 pub const JOB_UPDATE_ATTEMPTS_MAX: usize = 8;
 /// Lifetime of a connection to the provisioning service, which needs only one request.
 pub const PROVISIONING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -129,6 +129,6 @@ pub const LOGIN_CHECK_BATCH: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pause before retrying to attach a thing for an AWS client that is not the device of any. Its certificate's
-/// registration may have changed.
+/// Pause before an AWS client tries again to attach a thing, after it found that it is no thing's device. Meanwhile its
+/// certificate's registration may change, or the gateway that serves the thing may detach it.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);

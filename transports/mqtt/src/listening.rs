@@ -23,8 +23,8 @@ const REFUSALS: u32 = 1 << 3;
 const EMPTY: u32 = CONFIRMS;
 /// The number of bits of each dialect.
 const BITS: u32 = 4;
-/// The position of the remaining bits, which count the versions of `desired` that were delivered over the plain topics
-/// but not over Azure's.
+/// The bit position, above both dialects' subscriptions, of a counter: the versions of `desired` that were delivered
+/// over the plain topics but not over Azure's.
 const BEHIND: u32 = 2 * BITS;
 /// The largest count of versions that Azure's dialect is behind; it stands for that many or more.
 const BEHIND_MAX: u32 = u32::MAX >> BEHIND;
@@ -91,14 +91,15 @@ impl StoredSubscriptions {
         match dialect {
             TopicDialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
             TopicDialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
-            // A plain client always gets the whole section, so resending it is harmless.
+            // The delivered version may have gone only over Azure's topics, so resend. That is harmless, because a
+            // plain client always gets the whole section.
             TopicDialect::Plain if self.subscribes_to_desired(TopicDialect::Azure) => Version::default(),
             TopicDialect::Plain => delivered,
         }
     }
 
-    /// Updates the count of versions behind after `version` was delivered in this dialect. `delivered` is the twin's
-    /// delivered version before that.
+    /// Updates the count of versions that Azure's dialect is behind, after `version` was delivered in `dialect`.
+    /// `delivered` is the twin's delivered version before that.
     pub(crate) fn after_delivery(self, dialect: TopicDialect, delivered: Version, version: Version) -> Self {
         let behind = match dialect {
             TopicDialect::Plain if self.subscribes_to_desired(TopicDialect::Azure) => {

@@ -195,7 +195,7 @@ pub(crate) fn login(
             ));
         }
     }
-    // Checked last, so that an unauthenticated client does not learn it.
+    // Checked last, so that only an authenticated client learns that the device is disabled.
     if *is_disabled {
         return Err(unauthorized("the device is disabled".to_owned()));
     }

@@ -64,7 +64,8 @@ pub trait CredentialLookup: Send + Sync {
         Some(Vec::new())
     }
 
-    /// Prepares a site for its first MQTT device, which a group credential has admitted without an individual registration.
+    /// Prepares a site to serve MQTT devices. Called when a group credential admits a device, because no device of that
+    /// site may have been registered for MQTT individually.
     fn serve_site(&self, _site: &SiteId) -> BoxedFuture<Result<(), Refusal>> {
         Box::pin(async { Ok(()) })
     }
@@ -76,13 +77,14 @@ pub trait CredentialLookup: Send + Sync {
     /// Whether the AWS client with this certificate may read and change the thing.
     fn may_access_thing(&self, certificate: &[u8; 32], thing: &TwinId) -> bool;
 
-    /// The only thing that the client's certificate names; `None` if it names none or several, or covers its whole site.
+    /// The only thing that the client's certificate is registered for; `None` if it is registered for none, for
+    /// several, or for its whole site.
     fn only_thing(&self, _certificate: &[u8; 32]) -> Option<TwinId> {
         None
     }
 
-    /// The thing whose device the client is: the thing named by the client id if the certificate names it, or else the
-    /// certificate's only thing.
+    /// The thing for which the client acts as the device: the thing with the client id as its name, if the certificate
+    /// is registered for it, or else the certificate's only thing.
     fn thing_of_client(&self, _certificate: &[u8; 32], _client_id: Option<&TwinId>) -> Option<TwinId> {
         None
     }
@@ -123,7 +125,7 @@ pub trait ClientSessions: Send + Sync {
     fn sweep(&self) -> BoxedFuture<Result<(), Refusal>>;
 }
 
-/// A client as TLS identifies it, which is the same whichever node terminated TLS.
+/// The results of a client's TLS handshake. They are the same whichever node terminated TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsClient {
     /// The client's address.
@@ -132,7 +134,8 @@ pub struct TlsClient {
     pub certificate: Option<CertificateKey>,
     /// The protocol that ALPN negotiated.
     pub alpn: Option<Vec<u8>>,
-    /// The result of verifying the certificate against the group CAs; `None` without a certificate or such a CA.
+    /// The result of verifying the certificate against the group CAs; `None` if the client has no certificate, or there
+    /// is no group CA.
     pub issued: Option<IssuedCertificate>,
     /// The host name that the client asked for (SNI).
     pub server_name: Option<String>,
@@ -227,7 +230,8 @@ pub struct MqttOptions {
     /// TLS configuration, from
     /// [`NodeCertificates::mqtt_server_config`](twin_transports::tls::NodeCertificates::mqtt_server_config).
     pub tls: rustls::ServerConfig,
-    /// The host name that provisioning assigns devices to; `None`: the name that the device asked for, or `localhost`.
+    /// The host name that provisioning assigns devices to. `None`: the name that the device sent by SNI or, without
+    /// one, `localhost`.
     pub hub_name: Option<String>,
     /// Returns the key that device keys are derived from, or `None` until one exists.
     pub master_key: Arc<dyn Fn() -> Option<MasterKey> + Send + Sync>,

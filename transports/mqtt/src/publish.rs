@@ -236,8 +236,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         match self.commands.ask(command, bytes).await? {
             Ok(_) => Ok(Ok(())),
             // These refusals concern the connection, not the message, so close it without a PUBACK: the next connection
-            // may deliver the message. A deleted twin's device cannot reconnect unless the twin is recreated, possibly
-            // in another site.
+            // may deliver the message. After `NotFound`, the device can reconnect only once its twin is recreated,
+            // possibly in another site.
             Err(
                 refusal @ (Refusal::Superseded
                 | Refusal::NotAttached

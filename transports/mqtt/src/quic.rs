@@ -90,8 +90,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         let stream = Box::new(tokio::io::join(recv, send));
         let client = self.quic_client(&connection, peer);
         self.serve(PreLoginConnection { stream, client, is_forwarded: false, slot, until }).await;
-        // Closing the connection with the stream would lose the last packets. Wait for the client to read them and
-        // close it.
+        // Dropping the connection together with its stream would lose the last packets. Wait for the client to read
+        // them and close the connection.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;
     }
 

@@ -165,7 +165,8 @@ fn serve_forwarded<B: SessionBackend>(
         let stop = stop.clone();
         let unauthenticated = unauthenticated.clone();
         let serve = async move {
-            // The forwarding node has the same limit for connections that await a response.
+            // Forwarded connections also need a slot for unauthenticated connections. The forwarding node applies the
+            // same limit until this node responds.
             let Some(admitted) = unauthenticated.admit(client.addr.ip()).await else {
                 return server.record_eviction(client.addr);
             };

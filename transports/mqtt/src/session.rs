@@ -38,8 +38,8 @@ pub(crate) struct DeviceSession<S, B> {
     last_packet_at: Instant,
     /// Whether this connection resumes the session of an earlier one.
     pub(crate) is_resumed: bool,
-    /// The last sequence numbers of this stay that the twin has accepted: of reports here, and of events and alarms
-    /// below.
+    /// The last sequence number of a report that the twin has accepted in this stay. `events` and `alarms` are the same
+    /// for their kinds of messages.
     pub(crate) reports: Seq,
     pub(crate) events: Seq,
     pub(crate) alarms: Seq,
@@ -117,7 +117,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 ReplyHandle::once(|_| ()),
             );
         }
-        // A device that reconnects at once ends this session before its DISCONNECT is read, and so does a failed write.
+        // A DISCONNECT may still be unread, if a failed write or the device's immediate reconnect ended this session
+        // first. That DISCONNECT still discards the will.
         let was_cut_short =
             matches!(ended, DisconnectReason::Closed(_) | DisconnectReason::Lost | DisconnectReason::NotTaken(_));
         if was_cut_short && self.wire.has_unread_disconnect().await {
@@ -149,8 +150,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
         let silent_at = self.last_packet_at + self.login.silence_max;
         tokio::select! {
-            // Check for received packets before the keep-alive timeout, because a commit may have taken longer than
-            // that timeout.
+            // Check for received packets before the keep-alive timeout. A slow commit may have kept this task from
+            // reading for longer than that timeout.
             biased;
             _ = self.commands.link.ended() => Ok(()),
             () = self.commands.link.woken() => Ok(()),
@@ -200,7 +201,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.wire.suback(packet, &granted).await
     }
 
-    /// The subscriptions to store in the twin. They include this dialect's only if its session outlives the connection.
+    /// The subscriptions to store in the twin. Those of this connection's dialect are included only if its session
+    /// outlives the connection.
     fn subscriptions_to_store(&self) -> StoredSubscriptions {
         let lasts = self.wire.parameters().session_seconds > 0;
         self.stored.with(lasts.then_some(self.listening), self.login.dialect)
@@ -266,8 +268,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     }
 
     async fn send_call(&mut self, call: Call) -> Result<(), DisconnectReason> {
-        // The method name is part of the topic. With these characters, the device could read it as another method's
-        // name.
+        // The method name is part of the topic. If it contains one of these characters, the device could parse the
+        // topic as a call of another method.
         if call.method.contains(['/', '+', '#', '?', '%']) {
             let result = CallResult { twin: call.twin, call: call.call, outcome: CallOutcome::NoSuchMethod };
             self.commands.backend.call_answered(&self.commands.sender.gateway, result);

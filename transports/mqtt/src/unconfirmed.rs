@@ -14,8 +14,8 @@ use crate::login::TopicDialect;
 #[derive(Debug)]
 struct UnackedPublish {
     packet: Pid,
-    /// The version of `desired` that this publish delivers, together with the acknowledged publishes that directly
-    /// follow it.
+    /// The version of `desired` that counts as delivered once this publish is acknowledged. It is raised when the next
+    /// publish is acknowledged first.
     version: Version,
 }
 

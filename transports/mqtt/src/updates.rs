@@ -38,7 +38,8 @@ impl DesiredUpdateQueue {
         }
     }
 
-    /// Takes the operations that made the version after `known`. Returns `None`, and discards the later updates, if that one is not queued.
+    /// Takes the operations that led from version `known` to the next. If that update is not queued, discards the later
+    /// ones and returns `None`.
     pub(crate) fn after(&mut self, known: Version) -> Option<Vec<Op>> {
         while self.0.front().is_some_and(|update| update.version <= known) {
             self.0.pop_front();

@@ -97,8 +97,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             return;
         }
         let Some(MqttWill { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
-        // Only the newer connection may set the device's state. The twin may not know that connection yet, and would
-        // take a report or alarm from the will as the latest state.
+        // Only the newer connection may set the device's state. The twin may not have attached that connection yet, and
+        // would then accept the old will's report or alarm as the latest state.
         let is_event = matches!(plain::parse_topic(&topic, &self.login.device), Some(PlainMessageKind::Event(_)));
         if is_replaced && !is_event {
             return;
@@ -131,8 +131,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Hands the stored will to `kept_wills.rs` if the refusal is temporary. A full disk can last longer than the
-    /// session retries.
+    /// Queues the stored will for a retry in `kept_wills.rs` if the refusal is temporary. Its cause, such as a full
+    /// disk, can outlast the session's own retries.
     fn retry_will_later(&self, refusal: &Refusal, outcome: WillOutcome) {
         if let Some(attachment) = self.commands.link.attachment().filter(|_| retry_after(refusal).is_some()) {
             self.refused_wills.add(self.login.device.clone(), attachment, outcome);

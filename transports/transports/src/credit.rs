@@ -115,7 +115,8 @@ impl CreditGranter {
         if !self.is_starved() {
             self.starved_since = None;
         } else if now.saturating_sub(*self.starved_since.get_or_insert(now)) >= CREDIT_PROBE_AFTER {
-            // Allow one batch as a probe, since only the node's own figures suggest that it is still full.
+            // Allow one batch as a probe, so that the stream cannot stall forever on a load figure that says that the
+            // node is full.
             self.granted = self.answered + 1;
             self.starved_since = None;
         }

@@ -22,12 +22,13 @@ pub const DOWNLOAD_STREAMS_WINDOW_BYTES: u32 = 16 * DOWNLOAD_STREAM_WINDOW_BYTES
 /// Device connections that a standby may relay to the active node: enough for all authenticated devices, plus the
 /// unauthenticated connections.
 pub const DEVICE_STREAMS_MAX: u32 = 16 * 1024;
-/// Bytes in flight on a stream that carries a device's connection between nodes: the largest message.
+/// Bytes in flight on a stream that carries a device's connection between nodes: enough for a whole section of a twin
+/// as verbose JSON. A larger message takes several windows.
 pub const DEVICE_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// Bytes in flight on all device streams together. Hundreds of devices may send faster than the node commits, and still
 /// leave capacity for the others.
 pub const DEVICE_STREAMS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// Bytes in flight to a device that speaks MQTT over QUIC: the largest message.
+/// Bytes in flight to a device that speaks MQTT over QUIC: enough for a whole section of a twin as verbose JSON.
 pub const DEVICE_SEND_WINDOW_BYTES: u64 = 64 * 1024;
 /// Idle timeout of a device's QUIC connection. It is longer than any MQTT keep-alive, so that the keep-alive decides
 /// when the node disconnects.
@@ -60,7 +61,8 @@ pub const CONTENT_PIECE_BYTES_MAX: u32 = 64 * 1024;
 pub const CONTENT_WANTS_MAX: usize = 16;
 /// Most gateways of a site that share contents: six times the number in a typical store.
 pub const CONTENT_GATEWAYS_MAX: usize = 64;
-/// Contents that a site's gateways are told to prefetch, and likewise to pin: 2 KiB of each poll's response.
+/// Most contents that a site's gateways are told to prefetch: 2 KiB of each poll's response. The same limit applies to
+/// the contents that they are told to pin.
 pub const CONTENT_PREFETCH_MAX: usize = 64;
 /// Most twins read by one frame: as many as a batch has messages.
 pub const READ_TWINS_MAX: usize = 256;
@@ -75,8 +77,8 @@ pub const VIEWS_WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Retry time for twins whose views exceed [`READ_BYTES_MAX`] or [`VIEWS_WAITING_BYTES_MAX`]: about the time in which a
 /// link sends one window.
 pub const READ_RETRY_AFTER_MS: u64 = 10;
-/// Size at which a frame of views is closed. With its last view the frame stays far below the largest frame, and
-/// usually small enough for the reader to keep its buffer.
+/// Size at which a frame takes no further views. Even with the view that crosses this size, the frame stays far below
+/// the largest frame, and usually small enough for the reader to keep its buffer.
 pub const VIEWS_FRAME_BYTES: usize = 48 * 1024;
 /// Most twin ids interned per stream. [`INTERNED_BYTES_MAX`] also bounds their total size.
 pub const INTERNED_TWINS_MAX: usize = 16_384;
@@ -91,13 +93,13 @@ pub const MESSAGE_CREDIT_BYTES: u64 = 768;
 /// Largest credit window. It exceeds what a gateway can have in flight, [`BATCHES_IN_FLIGHT_MAX`] full batches of
 /// typical reports (about 2 MiB), so credit never limits a gateway while the node has capacity.
 pub const CREDIT_WINDOW_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Divisor of the budget that gives a session's smallest share, however many sessions are open. This many sessions can
-/// send at full speed at once.
+/// A session's share of the node's budget for commands is at least the budget divided by this, however many sessions
+/// are open. So this many sessions can send at full speed at once.
 pub const CREDIT_ACTIVE_SESSIONS: u64 = 32;
-/// Smallest window while the node is not full: a few typical messages.
+/// Smallest credit window while the node is not full: a few typical messages.
 pub const CREDIT_WINDOW_BYTES_MIN: u64 = 4 * 1024;
-/// Fill of a node's budget, in thousandths, above which windows shrink. It is this high because the log is normally
-/// half full, and the rows that wait for a checkpoint fluctuate from second to second.
+/// Fill of a node's budget, in thousandths, above which credit windows shrink. It is this high because the log is
+/// normally half full, and the rows that wait for a checkpoint fluctuate from second to second.
 pub const CREDIT_SHRINKS_PERMILLE: u64 = 750;
 /// Fill of a node's budget, in thousandths, from which no credit is granted: messages already in flight fill the rest.
 pub const CREDIT_FULL_PERMILLE: u64 = 950;
@@ -200,10 +202,12 @@ pub const STREAM_MESSAGES_MAX: usize = 8;
 /// Idle timeout of a link; TCP alone would keep retrying for a quarter of an hour. A peer that was silent for
 /// [`KEEP_ALIVE_INTERVAL`] is pinged, and has the rest of the timeout to answer.
 pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Longest silence before a side pings its peer while it sends messages that need no answer, as a proxied gateway does
-/// when its proxy vouches for the path. The ping only detects faults that nothing else reveals.
+/// Longest silence before a side pings its peer, as long as that side sends messages that need no answer. A proxied
+/// gateway sends such messages while its proxy reports a working link to the node, so the ping only detects faults that
+/// nothing else reveals.
 pub const OPEN_PATH_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
-/// Interval at which the node checks a QUIC connection for incoming traffic; a silent one may end this much earlier than [`LINK_SILENCE_MAX`].
+/// Interval at which the node checks its QUIC connections for incoming traffic. A silent connection may be closed up to
+/// this much earlier than [`LINK_SILENCE_MAX`].
 pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a proxy's link stays open for its proxied gateways after the proxy's own session has ended. They poll the
 /// proxy several times a second, and move to its next link.
@@ -235,14 +239,14 @@ pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 /// Unauthenticated connections per node: about one second's handshakes. Each costs about 40 KB, for at most
 /// [`HANDSHAKE_TIMEOUT`].
 pub const UNAUTHENTICATED_MAX: usize = 1024;
-/// Unauthenticated connections allowed to a source without sessions. Each session of the source adds one, up to three
-/// quarters of the node's limit.
+/// Most unauthenticated connections from a source address that has no sessions. Each session of the source allows one
+/// more, up to three quarters of the node's limit.
 pub const SOURCE_UNAUTHENTICATED: usize = 192;
 /// Idle devices that all sessions of a node may be attaching at a time: enough to fill a round trip, while a report
 /// waits at most 0.2 s behind them.
 pub const BACKGROUND_ATTACHES_MAX: usize = 4096;
-/// How long a granted attach quota stays reserved for a slow gateway. So quotas for at least 20,000 devices are granted
-/// each second.
+/// How long a granted attach quota stays reserved if its gateway does not use it. With `BACKGROUND_ATTACHES_MAX`, this
+/// means that quotas for at least 20,000 devices are granted each second.
 pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
 /// With more handshakes than this in progress, each attach quota is delayed by [`ATTACH_QUOTA_DELAY`].
 pub const QUIET_HANDSHAKES_MAX: u64 = 16;
@@ -258,25 +262,27 @@ pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
 pub const DISTRUSTING_MAX: usize = 1024;
 /// Listen backlog of the TCP socket: many times the gateways of a store that reconnect together.
 pub const TCP_BACKLOG: i32 = 1024;
-/// Most connections that another listener on the port has handed over, and that wait to be accepted.
+/// Most connections that wait for the accept loop after the REST listener on the same port has handed them over. Links
+/// that proxy gateways relay have a queue of the same size.
 pub const HANDED_OVER_MAX: usize = 64;
 /// Pause after accepting a TCP connection has failed.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Attempts to get a system-chosen port that is free for TCP as well.
+/// Attempts to get a system-chosen UDP port whose number is also free for TCP.
 pub const PORT_TRIES: usize = 16;
-/// Connections per node, unless its memory allows more: about 70 KB each.
+/// Default limit of gateway connections per node, which a node with more memory raises. Each takes about 70 KB.
 pub const CONNECTIONS_MAX: usize = 12_000;
 /// Most unanswered requests on a control stream. At this limit the node stops reading the stream.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16;
-/// Method calls that may wait to be written to a session.
+/// Most method calls that wait to be written to a session. Notices, surveys and `AttachWanted` frames share these
+/// slots.
 pub const CALLS_QUEUED_MAX: usize = 64;
 /// Most twins of a session whose desired changes are being fetched at once.
 pub const DESIRED_IN_FLIGHT_MAX: usize = 64;
 /// Most deltas in one frame to a gateway.
 pub const DESIRED_ITEMS_MAX: usize = 256;
-/// Most bytes of encoded deltas that wait to be written to a session. Further changes are only noted, and fetched
-/// later. A busy gateway reads this much in a few milliseconds, and ten thousand gateways that read nothing hold at
-/// most 320 MB.
+/// Most bytes of encoded deltas that wait to be written to a session. Beyond this, a changed twin is only marked, and
+/// its delta is fetched later. A busy gateway reads this much in a few milliseconds, and ten thousand gateways that
+/// read nothing hold at most 320 MB.
 pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
 /// Largest delta: a whole section of 32 KiB as MessagePack, or as operations with long paths. A change whose operations
 /// are larger is fetched instead, since a snapshot may be smaller.
@@ -292,11 +298,12 @@ pub const DELTAS_LINGER: Duration = Duration::from_millis(2);
 pub const DELIVERED_INTERVAL: Duration = Duration::from_millis(500);
 /// Frames are written together up to about this size.
 pub const WRITE_BYTES: usize = 32 * 1024;
-/// Interval between retries of a session's failed fetches.
+/// Interval at which a session retries its failed reads of desired changes.
 pub const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry time for a gateway whose node has become a standby: a planned change of the active node takes milliseconds.
 pub const STANDBY_RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The rate at which gateways that have lost their node together should reconnect: the handshakes that two cores manage.
+/// The rate at which gateways should reconnect after all have lost their node at once: the handshakes per second that
+/// two cores manage.
 pub const RECONNECTS_PER_SECOND: u64 = 1_250;
 /// Longest period over which reconnects are spread.
 pub const RECONNECT_SPREAD_MAX: Duration = Duration::from_secs(10);
@@ -319,5 +326,5 @@ pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// and as many for REST requests.
 pub const OPEN_FILES_RESERVED: u64 = 256;
 
-/// Nodes in one survey: the leaders of all cells, with room for clusters to grow.
+/// Most nodes in one survey of round-trip times: the leaders of all cells, with a margin for clusters to grow.
 pub const SURVEY_NODES_MAX: usize = 64;

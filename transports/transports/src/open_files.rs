@@ -1,5 +1,5 @@
-//! Reserves file descriptors that connections of devices and gateways may not use: for the disk, the other nodes, and
-//! the REST API, through which an operator sees the overload.
+//! Reserves file descriptors for the disk, the other nodes and the REST API, through which an operator sees an
+//! overload. Connections of devices and gateways may not use them.
 //!
 //! The system gives each new file the lowest free descriptor. So a new connection's descriptor is a lower bound on the
 //! number of open files.
@@ -16,7 +16,7 @@ pub fn set_limit(files: u64) {
     LIMIT.store(files, Ordering::Relaxed);
 }
 
-/// Whether a new connection of a device or gateway leaves enough file descriptors free to be kept.
+/// Whether a new connection of a device or gateway may be kept, because it leaves enough file descriptors free.
 #[cfg(unix)]
 pub fn may_keep(connection: &impl std::os::fd::AsRawFd) -> bool {
     leaves_enough(connection.as_raw_fd().unsigned_abs().into(), LIMIT.load(Ordering::Relaxed))

@@ -28,8 +28,9 @@ use crate::limits::{
 use crate::refuse::is_certificate_alert;
 use crate::tls::{PeerTls, SERVER_NAME};
 
-/// Prefixes of the connection id in a client's first packet, which mark a connection as for devices, for requests, or for backups and
-/// exports. They only select the windows; nodes that do not know a prefix use the usual ones.
+/// Prefixes of the connection id in a client's first packet. They mark the connection as one for devices, for REST
+/// requests, or for backups and exports. A prefix only selects the flow-control windows; a node that does not know it
+/// uses the default windows.
 const FOR_DEVICES: [u8; 8] = *b"devices/";
 const FOR_REQUESTS: [u8; 8] = *b"requests";
 const FOR_DOWNLOADS: [u8; 8] = *b"download";
@@ -115,7 +116,8 @@ impl SideChannelConfig {
         let mut client = client(tls)?;
         client.transport_config(Arc::new(transport_of(streams_max, stream_window_bytes, window_bytes)));
         let mut serving = transport_of(streams_max, stream_window_bytes, window_bytes);
-        // The peer's key is checked only later, so it gets no larger receive window than on any other connection.
+        // The peer's key is checked only after the connection is accepted. So an unverified peer gets no larger receive
+        // window here than on a Raft connection.
         serving.receive_window(VarInt::from_u32(window_bytes.min(PEER_WINDOWS_BYTES)));
         Ok(Self { mark, server: Arc::new(server(tls, Arc::new(serving))?), client })
     }

@@ -1,4 +1,5 @@
-//! Why a session is refused or ended. Codes are stable: gateways decide by them, metrics count by them.
+//! Why a session is refused or ended. The codes must stay stable, because gateways act on them and metrics use them as
+//! labels.
 
 use std::time::Duration;
 
@@ -129,7 +130,8 @@ impl SessionRefusal {
         }
     }
 
-    /// Creates the refusal for a frame that could not be read. `None`: the link failed, and there is nobody to refuse.
+    /// Creates the refusal for a frame that could not be read. Returns `None` after an I/O error, since a failed link
+    /// cannot carry a refusal.
     pub fn from_frame_error(error: &FrameError) -> Option<Self> {
         match error {
             FrameError::TooLong { .. } => Some(Self::new(RefusalCode::FrameTooLong, error.to_string())),

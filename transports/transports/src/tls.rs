@@ -142,7 +142,8 @@ impl NodeCertificates {
         if read_if_there(&pem_path)?.is_none() {
             return Err(TlsError::CaMissing { path: pem_path });
         }
-        // Load these before the CA, because opening a changed CA records it in the directory at once.
+        // Load the REST certificate before the CA. Opening a changed CA records it in the directory at once, so a bad
+        // REST certificate must fail the reload before that.
         let load = |files: &CertificateFiles| {
             let loaded = files.load(&provider())?;
             files.check_dates(&loaded, UnixTime::now()).map(|()| loaded)
@@ -309,7 +310,7 @@ fn check_trusted(shown: &CertifiedKey, ca_pem: &str, path: &Path) -> Result<(), 
         let roots = Arc::new(roots_of(ca_pem)?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         let verifier = verifier.map_err(|error| TlsError::Pem { message: error.to_string() })?;
-        // Each of our certificates has this name.
+        // `issue` adds the name `localhost` to every certificate.
         let name = ServerName::try_from("localhost").map_err(|error| TlsError::Pem { message: error.to_string() })?;
         let as_of = UnixTime::since_unix_epoch(VERIFIED_AS_OF);
         verifier.verify_server_cert(shown.end_entity_cert()?, &[], &name, &[], as_of)?;

@@ -1,12 +1,13 @@
-//! Attaches the thing whose device an AWS client is, so that the twin shows whether it is connected.
+//! Attaches a thing's twin when the thing's device connects as an AWS client, so that the twin shows whether the device
+//! is connected.
 //!
-//! A client is a thing's device if its certificate names only that thing, or names it among others and the client id is
-//! the thing's name.
+//! A client is a thing's device if its certificate is registered for only that thing, or for several things and the
+//! client id is the thing's name.
 //!
 //! The attachment is independent of the connection: several clients may share a certificate without disconnecting each
-//! other. The newest client holds the attachment. Once that is free again, an older client takes it back with its next
-//! packet. Method calls go to the holder, so a client with subscriptions to its own topics also takes the attachment
-//! from one without any.
+//! other. The newest client holds the attachment. Once the attachment is free again, an older client takes it back with
+//! its next packet. Method calls go to the holder, so a client that subscribes to custom topics also takes the
+//! attachment from a client that does not.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -21,8 +22,8 @@ use crate::limits::ATTACH_AGAIN_AFTER;
 use crate::link::DeviceMailbox;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Attaches the client's thing if necessary and possible. `is_new` is true for a client that has just connected or
-    /// subscribed to an own topic, which may take the attachment from any other AWS client.
+    /// Attaches the client's thing if necessary and possible. `is_new` is true if the client has just connected or
+    /// subscribed to a custom topic; it may then take the attachment from any other AWS client.
     pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
         let is_free = |why: String| why == REPLACED || why == DELETED;
         self.attachment.take_if(|guard| guard.commands.link.why_ended().is_some_and(is_free));
@@ -47,7 +48,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Ok(());
         }
         let (link, before) = self.site.enter(&thing, self.link.peer).map_err(DisconnectReason::NotTaken)?;
-        // Before the displaced client wakes, or two subscribers would keep taking the attachment from each other.
+        // Set this before the displaced client wakes. Otherwise two clients with custom subscriptions would keep taking
+        // the attachment from each other.
         link.takes_calls(wants_calls);
         if let Some(before) = before {
             before.end(REPLACED);

@@ -79,7 +79,8 @@ pub(crate) struct Shadow {
     reported: Value,
     desired_times: Value,
     reported_times: Value,
-    /// The latest writes to both sections, if the shadow shares its version with other shadows or a job.
+    /// The times of the latest writes to this shadow's `desired` and `reported`. `None` if the shadow does not share
+    /// its version with other shadows or a job.
     written_at: Option<[Option<WallTime>; 2]>,
 }
 

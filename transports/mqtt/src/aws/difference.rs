@@ -2,8 +2,8 @@
 
 use twin_core::value::{Members, Value};
 
-/// The patch to merge into `from` so that it contains all of `to`; `None` if it already does. Members that only `from` has are left alone,
-/// as in a delta.
+/// The members of `to` that are missing or different in `from`, as in a shadow's delta; `None` if there are none.
+/// Members that only `from` has are ignored.
 pub(crate) fn lacking(from: &Value, to: &Value) -> Option<Value> {
     differing(from, to, false)
 }

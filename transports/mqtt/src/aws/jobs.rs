@@ -140,7 +140,8 @@ fn status_details(given: &Members) -> Result<Option<Value>, JobError> {
     }
 }
 
-/// Also reads a number in a string, which is how AWS's libraries for embedded C send `expectedVersion`.
+/// Reads an optional integer member. Also accepts a number in a string, which is how AWS's libraries for embedded C
+/// send `expectedVersion`.
 fn integer(given: &Members, name: &str) -> Result<Option<i64>, JobError> {
     let integer = match given.get(name) {
         None | Some(Value::Null) => return Ok(None),

@@ -158,8 +158,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Handles a change of a thing, by this client or another.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.has_access(id) {
-            // Keep the filters in the session. Otherwise the client would resume it without them, and believe that it
-            // is still subscribed.
+            // Stop watching the thing, but keep its filters in the persistent session. Otherwise the client would
+            // resume the session without them, and believe that it is still subscribed.
             if let Some(thing) = self.things.get_mut(id) {
                 thing.watching = None;
                 thing.known = None;
@@ -190,7 +190,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let previous = thing.known.take().map(|known| ThingState::of(&known.view)).transpose().map_err(unreadable)?;
         thing.known = LastSentShadow::new(&view, &self.budget);
         if thing.known.is_none() {
-            // The twin has outgrown the budget. On its next connection, the client learns which subscriptions are refused.
+            // The twin's new state does not fit the memory budget, so disconnect. On its next connection, the client
+            // learns which subscriptions are refused.
             let what = "shadow subscriptions have reached their memory limit".to_owned();
             return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }

@@ -35,7 +35,8 @@ pub(super) fn outstanding(thing: &TwinId, state: &ThingState, now: WallTime) -> 
     messages
 }
 
-/// The messages for a change from `previous`, which is `None` if the thing had no twin. `follows` selects the shadows to compare.
+/// The messages for a thing's change from `previous` to `current`. `previous` is `None` if the thing had no twin.
+/// `follows` selects the shadows to compare.
 pub(super) fn of_change(
     thing: &TwinId,
     previous: Option<&ThingState>,

@@ -63,7 +63,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         };
         match request {
             ThingRequest::Shadow(..) => self.send(&thing, &subtopic, &body).await,
-            // AWS sends these without a subscription, and its OTA library for embedded C relies on that.
+            // AWS sends responses to job requests even without a subscription, and its OTA library for embedded C
+            // relies on that.
             ThingRequest::Job(_) => self.send_unasked(&thing, &subtopic, &body).await,
         }
     }

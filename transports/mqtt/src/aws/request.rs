@@ -80,7 +80,8 @@ fn has_null_in_array(value: &Value) -> bool {
     }
 }
 
-/// Refuses an update of the classic shadow that names a member of the named shadows or the job.
+/// Refuses an update of the classic shadow that writes a reserved member, in which the named shadows or the job are
+/// stored.
 pub(crate) fn check_classic(update: &ShadowUpdate) -> Result<(), ShadowError> {
     let sections = [&update.desired, &update.reported].into_iter().filter_map(|section| section.as_ref()?.as_object());
     match sections.flat_map(Members::keys).find(|key| is_reserved(key)) {
@@ -89,7 +90,8 @@ pub(crate) fn check_classic(update: &ShadowUpdate) -> Result<(), ShadowError> {
     }
 }
 
-/// Converts a section of an update of a named shadow, or of the classic one for `None`. A value counts as written even if it is unchanged.
+/// Converts the `desired` or `reported` part of a shadow update into a change of the twin's section. `shadow` is `None`
+/// for the classic shadow. A value counts as written even if it is unchanged.
 pub(crate) fn change(shadow: Option<&str>, section: &Value) -> SectionChange {
     let within = |key: &str, value| Value::Object(Members::from([(key.into(), value)]));
     let kind = match shadow {

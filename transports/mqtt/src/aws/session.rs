@@ -102,7 +102,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             self.refused(&ended.to_string());
         }
         if let Some(attachment) = self.attachment.take() {
-            // A failed write ends the session before its DISCONNECT is read.
+            // A failed write can end the session while the client's DISCONNECT is still unread. That counts as a clean
+            // disconnect.
             let has_left = matches!(ended, DisconnectReason::Lost) && self.wire.has_unread_disconnect().await;
             attachment.declare_end(if has_left { &DisconnectReason::Left } else { &ended });
         }
@@ -150,8 +151,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         };
         let silence_max = self.client.silence_max;
         tokio::select! {
-            // Check for received packets before the keep-alive timeout, because a commit may have taken longer than
-            // that timeout.
+            // Check for received packets before the keep-alive timeout. A slow commit may have kept this task from
+            // reading for longer than that timeout.
             biased;
             _ = self.link.ended() => Ok(()),
             read = self.wire.fill() => read,
@@ -204,7 +205,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Whether the client may read and change this thing.
     ///
     /// **Invariant:** access is denied only after this node has confirmed that it knows every registration from before
-    /// the request. It may have been deposed without knowing it.
+    /// the request. The node may have lost its leadership without noticing, and the next leader may have granted the
+    /// access.
     pub(super) async fn may_access_thing(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         if self.has_access(thing) {
             return Ok(true);

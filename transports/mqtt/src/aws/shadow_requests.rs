@@ -51,7 +51,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     ) -> Result<Response, DisconnectReason> {
         let shadow = ShadowId { thing, name };
         let bytes = payload.as_ref().map_or(0, Bytes::len);
-        // The token of an oversized message was discarded with it.
+        // An oversized payload was discarded unread, so its response has no client token.
         let (token, given) =
             payload.map_or_else(|refusal| (None, Err(ShadowError::of(&refusal))), |payload| request::open(&payload));
         let outcome = match (given, kind) {

@@ -1,7 +1,8 @@
-//! Decodes a client's frames. Data is passed on as it arrives, so a declared length allocates nothing.
+//! Decodes a client's WebSocket frames. Data is passed on as it arrives, so a declared length allocates nothing.
 //!
-//! Only tungstenite's frame headers are used. That crate and tokio-websockets reserve a frame's declared length and buffer whole messages, outside
-//! the budget that all devices share for large packets.
+//! This module uses tungstenite only to parse frame headers. The decoders of tungstenite and tokio-websockets reserve a
+//! frame's declared length and buffer whole messages, which would bypass the memory budget that all devices share for
+//! large packets.
 
 use std::io::Cursor;
 

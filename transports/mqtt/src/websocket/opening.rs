@@ -19,7 +19,8 @@ const AZURE: &str = "/$iothub/websocket";
 const AWS: &str = "/mqtt";
 /// Prefixes of the requests that may open a WebSocket for MQTT. Some clients percent-encode the dollar sign.
 const BEGINNINGS: [&[u8]; 4] = [b"GET /$iothub/websocket", b"GET /%24iothub/websocket", b"GET /mqtt", ROOT];
-/// The request of Azure's provisioning client for C#. Unless it is a valid upgrade to MQTT, it is served as HTTP.
+/// The start of a request for `/`, where Azure's provisioning client for C# opens its WebSocket. Unless the request is
+/// a valid upgrade to MQTT, it is served as HTTP.
 const ROOT: &[u8] = b"GET / ";
 /// The first byte of a CONNECT. No HTTP request begins with it.
 const CONNECT: u8 = 0x10;

@@ -66,7 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Stops reading, and sends a close frame if that needs no waiting.
+    /// Stops reading, queues a close frame, and tries once to flush it without waiting.
     fn close(&mut self, cx: &mut Context<'_>, code: &[u8]) -> io::Result<()> {
         self.is_read_closed = true;
         self.queue(CLOSE, code);

@@ -59,7 +59,8 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // rustls has this check with a raw key only for TLS 1.3. In TLS 1.2 a scheme may stand for several curves.
+        // Verify by hand, because rustls checks a signature against a raw key only for TLS 1.3. In TLS 1.2 a scheme may
+        // stand for several curves, so try each of its algorithms.
         let spki = key_of(certificate)?;
         let key = webpki::RawPublicKeyEntity::try_from(&spki).map_err(|_| TlsCertificateError::BadEncoding)?;
         let schemes = self.0.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);

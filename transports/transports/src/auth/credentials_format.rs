@@ -14,8 +14,8 @@ use crate::tls::client_config;
 
 /// Format version of a file that holds a secret.
 pub(super) const FORMAT_VERSION: u32 = 1;
-/// Format version of a file that names a certificate's files. A release that supports only secrets refuses the file by
-/// this version.
+/// Format version of a file that names a certificate's files. The higher number makes a release that supports only
+/// secrets refuse the file.
 pub(super) const FORMAT_VERSION_CERTIFICATE: u32 = 2;
 
 /// The format of a credentials file: with a secret, or with the names of a certificate's files.

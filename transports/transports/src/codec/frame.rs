@@ -168,7 +168,7 @@ pub fn encode(frame: &Frame, limit_bytes: usize, out: &mut BytesMut) -> Result<(
     })
 }
 
-/// Appends what `write` writes, with its length, to `out`. On an error `out` is as before.
+/// Appends a length prefix to `out`, followed by the bytes that `write` produces. On an error `out` is as before.
 pub(super) fn encode_with(
     limit_bytes: usize,
     out: &mut BytesMut,

@@ -35,7 +35,8 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         result
     }
 
-    /// Puts a frame whose MessagePack `write` appends, as [`put`](Self::put) does. On an error the buffer is as before.
+    /// Buffers a frame like [`put`](Self::put), but `write` appends its MessagePack directly. On an error the buffer is
+    /// as before.
     pub fn put_encoded(&mut self, write: impl FnOnce(&mut BytesMut)) -> Result<(), FrameError> {
         let result = encode_with(self.limit_bytes, &mut self.buffer, |out| {
             write(out);

@@ -44,9 +44,9 @@ record! {
     pub struct StateMessage {
         /// Index into the table of twin ids.
         pub twin: u32,
-        /// The stay that stamped the message.
+        /// The stay in which the message was numbered.
         pub stay: Stay,
-        /// First number covered.
+        /// The first sequence number that the message covers.
         pub first: Seq,
         /// How many further numbers the message covers; 0 unless messages were coalesced or lost.
         pub more: u64,

@@ -2,10 +2,12 @@
 //!
 //! Bodies are MessagePack with field names, so a later release may add fields that have a default.
 //!
-//! Requests need no new frame or class of stream, and work over TCP and through proxies. Pieces share the control
-//! stream with desired changes. The fetcher's window bounds how long those changes wait, and is needed anyway to keep
-//! the queue in the site's router short. A gateway keeps retrying while a node of an earlier release refuses the
-//! requests.
+//! Contents use feature requests because those need no new frame or class of stream, and work over TCP and through
+//! proxies. Pieces of a content therefore share the control stream with desired changes. The gateway limits the pieces
+//! that it has in flight. That bounds how long desired changes wait, and also keeps the queue in the site's router
+//! short.
+//!
+//! A node of an earlier release refuses these requests, and the gateway keeps retrying.
 
 use std::net::SocketAddr;
 
@@ -35,7 +37,8 @@ pub enum DeliveryRequest {
 pub struct ContentClaim {
     /// The content.
     pub content: ContentId,
-    /// A twin that names the content. Without one, the node scans the site's twins.
+    /// A twin that refers to the content, which entitles the site to it. With `None`, the node scans the site's twins
+    /// for one.
     pub twin: Option<TwinId>,
 }
 
@@ -59,7 +62,7 @@ pub struct IndexPage {
     pub signature: Option<Bytes>,
 }
 
-/// A gateway's whole state, which replaces the one that it reported before.
+/// A gateway's complete download state, which replaces the one that it reported before.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GatewayWants {
@@ -82,7 +85,8 @@ pub struct Want {
     pub content: ContentId,
     /// The verified bytes, which begin at the file's start.
     pub have_bytes: u64,
-    /// So far the content is only prefetched for a change of many twins.
+    /// Whether the gateway only prefetches the content for a change of many twins, before its devices need it. Such
+    /// downloads have a lower priority.
     pub is_prefetch: bool,
     /// The transfer's state.
     pub state: WantState,

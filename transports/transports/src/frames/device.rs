@@ -25,7 +25,8 @@ record! {
 }
 
 record! {
-    /// Gateway to node: asks for a turn to attach idle devices. The node grants the turn by returning the frame.
+    /// Gateway to node: asks for permission to attach this many idle devices. The node grants it by returning the
+    /// frame.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct AttachQuota {
         /// The number of devices, at most [`crate::limits::ATTACH_ITEMS_MAX`].
@@ -124,7 +125,8 @@ record! {
     pub struct Desired {
         /// The device.
         pub twin: TwinId,
-        /// The rank of the twin's owner that sent this frame.
+        /// The site epoch, lineage and term of the leader that sent this frame, by which the gateway detects a stale
+        /// leader.
         pub owner: OwnerOrder,
         /// The version that the gateway must already have.
         pub from: Version,
@@ -158,12 +160,14 @@ record! {
 
 record! {
     /// Node to gateway: call a method of a device. Sent at most once, and not always in the order of the call numbers.
-    /// The gateway ignores a number that it has seen; an earlier release ignores all numbers below the highest seen.
+    /// The gateway ignores a call whose number it has already seen. A gateway of an earlier release also ignores all
+    /// numbers below the highest that it has seen.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Call {
         /// The device.
         pub twin: TwinId,
-        /// The rank of the twin's owner that sent this frame.
+        /// The site epoch, lineage and term of the leader that sent this frame, by which the gateway detects a stale
+        /// leader.
         pub owner: OwnerOrder,
         /// Committed number of the call.
         pub call: CallNo,

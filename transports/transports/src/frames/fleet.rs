@@ -11,7 +11,8 @@ use twin_core::record;
 use crate::auth::{EXPORTER_BYTES, PUBLIC_KEY_BYTES};
 use crate::limits::SERIAL_BYTES_MAX;
 
-/// The method that opens a tunnel. Nodes of all releases refuse a caller's method name with a control character, so only a node can send it.
+/// The method that opens a tunnel. Its name contains a control character, which nodes of all releases refuse in a
+/// user's method call. So only a node itself can call it.
 pub const OPEN_TUNNEL: &str = "\u{1}tunnel.open";
 /// The method that reads, writes or closes an open tunnel. Reserved like [`OPEN_TUNNEL`].
 pub const USE_TUNNEL: &str = "\u{1}tunnel.use";

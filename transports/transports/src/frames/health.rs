@@ -15,7 +15,7 @@ record! {
         pub load_hundredths: Option<u32> = None,
         /// CPUs that the gateway may use.
         pub cpus: Option<u16> = None,
-        /// Round trip to the node, in microseconds, as QUIC measures it.
+        /// Round-trip time to the node, in microseconds, as the link measures it.
         pub round_trip_us: Option<u32> = None,
         /// Packets sent on this connection.
         pub packets_sent: Option<u64> = None,

@@ -41,9 +41,9 @@ pub struct IncomingBatch {
 pub struct IncomingMessage {
     /// Index into the table of twin ids.
     pub twin: u32,
-    /// The stay that stamped the message.
+    /// The stay in which the message was numbered.
     pub stay: Stay,
-    /// First number covered.
+    /// The first sequence number that the message covers.
     pub first: Seq,
     /// How many further numbers the message covers.
     pub more: u64,

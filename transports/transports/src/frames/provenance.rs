@@ -1,25 +1,25 @@
-//! The [`Provenance`] of a numbered message: up to three integers after the message's five elements. Trailing zeros are left out, so a
-//! fresh message from a device has none.
+//! The [`Provenance`] of a numbered message: up to three integers after the message's five elements. Trailing zeros are
+//! left out, so a fresh message from a device has none.
 //!
 //! | element | content |
 //! |---|---|
-//! | age | the age in milliseconds, up to 2^32 - 1. Earlier nodes read only this element, and only of reports |
+//! | age | the age in milliseconds, up to 2^32 - 1. Nodes of earlier releases read only this element, and only of reports |
 //! | flags | bit 0: the age is approximate; bits 1 to 7: the origin's code |
 //! | excess | the rest of an age above 49 days |
 //!
-//! A message carries its age once it has waited in its gateway for 2 s. An earlier node sends no time in its `Welcome`, and the gateway then relies
-//! on its own wall clock.
+//! A message carries its age once it has waited in its gateway for 2 s. A node of an earlier release sends no time in
+//! its `Welcome`, and the gateway then relies on its own wall clock.
 
 use twin_core::provenance::{Provenance, ReportOrigin};
 
-/// Returns the three elements.
+/// Encodes a provenance as its three wire elements: age, flags and excess.
 pub(crate) fn elements(provenance: Provenance) -> [u64; 3] {
     let age_ms = provenance.age_ms.min(u32::MAX.into());
     let flags = provenance.origin.code() << 1 | u8::from(provenance.is_approximate);
     [age_ms, flags.into(), provenance.age_ms - age_ms]
 }
 
-/// Reads the three elements. Unknown flags are ignored.
+/// Decodes a provenance from its three wire elements. Unknown flags are ignored.
 pub(crate) fn from_elements([age_ms, flags, excess_ms]: [u64; 3]) -> Provenance {
     Provenance {
         age_ms: age_ms.saturating_add(excess_ms),

@@ -42,7 +42,7 @@ record! {
     }
 }
 
-/// The wire prefix of a successful reading, `{"Ok": bytes}`, as serde writes it.
+/// The wire prefix of a successfully read view, `{"Ok": bytes}`, as serde writes it.
 const OK: [u8; 4] = [0x81, 0xa2, b'O', b'k'];
 
 /// Appends a [`Get`] as a frame's MessagePack.

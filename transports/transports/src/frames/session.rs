@@ -98,7 +98,8 @@ record! {
     pub struct Welcome {
         /// Number of this session on the node, for logs.
         pub session: u64,
-        /// The rank of the session's node among the site's successive owners.
+        /// The site epoch, lineage and term in which this node leads the site's cell. A later leader of the site has a
+        /// higher value.
         pub owner: OwnerOrder,
         /// The heartbeat interval that the node asks for, in milliseconds.
         pub heartbeat_ms: u32,
@@ -116,7 +117,8 @@ record! {
         pub time: Option<WallTime> = None,
         /// The node supports late readings. An earlier release would apply them as current values.
         pub history: bool = false,
-        /// The milliseconds over which this node's gateways should spread their attempts if they all have to reconnect.
+        /// The period in milliseconds over which this node's gateways should spread their connection attempts, if they
+        /// all have to reconnect.
         pub spread_ms: u32 = 0,
         /// The node grants an [`AttachQuota`](super::device::AttachQuota).
         pub attach_quotas: bool = false,

@@ -1,5 +1,5 @@
-//! Frames that decide which gateway holds a site's shared uplink: between the node and gateways, and among the gateways
-//! of a LAN.
+//! Frames that decide which gateway holds a site's shared uplink. They are sent between the node and gateways, and
+//! among the gateways of a LAN.
 
 use twin_core::ids::GatewayName;
 use twin_core::record;
@@ -7,7 +7,8 @@ use twin_core::record;
 use crate::limits::NEIGHBOURS_MAX;
 
 record! {
-    /// Node to gateway, on control: how the gateways of its site reach the node. Only to a gateway that gives its LAN address in its hello.
+    /// Node to gateway, on the control stream: the state of the site's shared uplink. Sent only to a gateway whose
+    /// hello has a LAN address.
     #[derive(Clone, Debug, PartialEq, Eq, Default)]
     pub struct Uplink {
         /// Whether one gateway holds the uplink for all. If `false`, each has its own.
@@ -65,10 +66,10 @@ record! {
     /// Gateway to node, on control: a request to become the holder of the uplink. The answer is an [`Uplink`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Claim {
-        /// The epoch that the claim is to end.
+        /// The uplink's current epoch as the claimant knows it. The node refuses a claim for any other epoch.
         pub epoch: u64,
-        /// How many neighbours can reach the claiming gateway. (An earlier release counts the neighbours that it can
-        /// reach.)
+        /// How many neighbours can reach the claiming gateway. (A gateway of an earlier release instead counts the
+        /// neighbours that it can reach.)
         pub reached_by: u32,
         /// The current holder does not respond to the claiming gateway on the LAN.
         pub silent: bool,
@@ -79,7 +80,7 @@ record! {
     /// Gateway to node, on control: the holder is shutting down, and gives up the uplink. The answer is an [`Uplink`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Release {
-        /// The epoch that ends.
+        /// The epoch in which the gateway has held the uplink.
         pub epoch: u64,
     }
 }
@@ -89,7 +90,7 @@ record! {
     /// holds it.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAsked {
-        /// The epoch that is to end.
+        /// The uplink's current epoch, which ends if the claim is granted.
         pub epoch: u64,
     }
 }
@@ -100,13 +101,13 @@ record! {
     pub struct HolderAnswer {
         /// The epoch of the [`HolderAsked`].
         pub epoch: u64,
-        /// How many of its neighbours reach the holder, counted as in a [`Claim`].
+        /// How many of its neighbours can reach the holder, counted as in a [`Claim`].
         pub reached_by: u32,
     }
 }
 
 record! {
-    /// Gateway to gateway, on the LAN: asks for the neighbour's state of connection to the node.
+    /// Gateway to gateway, on the LAN: asks whether and how the neighbour is connected to the node.
     #[derive(Clone, Debug, PartialEq, Eq, Default)]
     pub struct NeighbourAsked {
         /// Asks the neighbour to be the asker's proxy. If it agrees, the rest of the connection is relayed to the node.
@@ -138,8 +139,8 @@ record! {
         pub away_ms: Option<u64>,
         /// The uplink's state as the answering gateway knows it, for gateways that cannot get it from the node.
         pub uplink: Uplink,
-        /// Rises with each new link of this gateway to the node, direct or proxied. Gateways that it relays on an older
-        /// link then move to the new one.
+        /// Rises with each new link of this gateway to the node, direct or proxied. When it rises, the gateways that
+        /// are still relayed on an older link move to the new one.
         pub link: u64 = 0,
         /// Whether the neighbour could reach the asker, see `ask_back`. `None` if it did not try; an earlier release
         /// never does.

@@ -61,7 +61,7 @@ pub enum InternError {
     /// The sequence numbers start at 0, or overflow 64 bits.
     #[error("invalid sequence range {first} + {more}: sequence numbers must be from 1 to 2^64 - 1")]
     BadRange {
-        /// First number.
+        /// The message's first sequence number.
         first: Seq,
         /// How many further numbers the message covers.
         more: u64,
@@ -90,11 +90,11 @@ impl From<StateBody> for ReceivedBody {
 pub struct ReceivedState {
     /// The twin.
     pub twin: TwinId,
-    /// The stay that stamped the message.
+    /// The stay in which the message was numbered.
     pub stay: Stay,
-    /// First number covered.
+    /// The first sequence number that the message covers.
     pub first: Seq,
-    /// Last number covered.
+    /// The last sequence number that the message covers.
     pub last: Seq,
     /// The message's content.
     pub body: ReceivedBody,

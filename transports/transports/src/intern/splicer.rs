@@ -43,11 +43,11 @@ pub struct BatchMessageStamp<'a> {
     pub slot: u32,
     /// The twin.
     pub twin: &'a TwinId,
-    /// The stay that stamped the message. For an event only the boot is used.
+    /// The stay in which the message was numbered. For an event only the boot is used.
     pub stay: Stay,
-    /// First number covered.
+    /// The first sequence number that the message covers.
     pub first: Seq,
-    /// Last number covered. For an event it equals `first`.
+    /// The last sequence number that the message covers. For an event it equals `first`.
     pub last: Seq,
 }
 

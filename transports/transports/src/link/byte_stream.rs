@@ -86,8 +86,9 @@ impl TrafficMeter {
     }
 }
 
-/// The ping that Yamux writes before anything else, which is suppressed. Yamux uses the answers to grow windows, but ours are fixed, and on
-/// an idle link the pings would be half of the traffic. Yamux keeps waiting for the first answer and so sends no other ping.
+/// The ping that Yamux writes before anything else. `MeteredStream` discards it, so Yamux waits forever for the pong
+/// and never pings again. Yamux needs pings only to grow its windows, but ours are fixed, and on an idle link the pings
+/// would be half of the traffic.
 const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// A byte stream that records its traffic in a [`TrafficMeter`].

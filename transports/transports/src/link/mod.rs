@@ -103,7 +103,8 @@ pub struct PacketCounts {
     pub lost: u64,
 }
 
-/// The close reason of a gateway that leaves a node because it has already reported to a newer owner of the site.
+/// The close reason with which a gateway leaves a stale leader, because it has already reported to a later leader of
+/// its site.
 const STALE_OWNER: &str = "stale owner";
 
 /// QUIC priority of alarm streams. Higher priorities are sent first, and all other streams have 0.
@@ -171,8 +172,9 @@ impl Link {
         }
     }
 
-    /// Sends a message like `send_message`, for when the path is known to be open. Over a byte stream no ping follows
-    /// it, and the next keep-alive is postponed. QUIC acknowledges every message anyway.
+    /// Sends a message like `send_message`, for a caller that already knows that the path to the peer works. Over a
+    /// byte stream no ping follows the message, and the next keep-alive is postponed. QUIC acknowledges every message
+    /// anyway.
     pub fn send_unanswered(&self, message: Bytes) -> Result<(), LinkError> {
         match self {
             Self::Quic(_) => self.send_message(message),
@@ -208,7 +210,7 @@ impl Link {
         }
     }
 
-    /// Closes a gateway's link because the gateway has already reported to a newer owner of the site than this node.
+    /// Closes a gateway's link to a stale leader: the gateway has already reported to a later leader of its site.
     pub fn close_as_stale(&self) {
         match self {
             Self::Quic(_) => self.close(STALE_OWNER),
@@ -242,7 +244,8 @@ impl Link {
         }
     }
 
-    /// Returns why the link ended, after one of its streams has ended unexpectedly, with `error` or without an error.
+    /// Returns why the link ended. Call it after one of the link's streams has ended unexpectedly, with that stream's
+    /// `error` if it had one.
     pub async fn lost(&self, error: Option<FrameError>) -> LinkError {
         if let (Self::Stream(_), Some(FrameError::Io(error))) = (self, &error)
             && let Some(refused) = refusal_in(error)

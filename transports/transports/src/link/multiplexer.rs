@@ -200,7 +200,7 @@ async fn drive(mut driver: MultiplexerDriver, own: LinkControlStream, state: Arc
             refused
         }
         Ok(lost) => lost,
-        // The link's own stream may still hold the peer's refusal, which is the better reason.
+        // The link's own stream may still hold a refusal from the peer, which explains more than the lost connection.
         Err(lost) => match own.await {
             error @ LinkError::Refused(_) => error,
             LinkError::Lost(_) => LinkError::Lost(lost),

@@ -62,8 +62,8 @@ fn is_certificate_alert(alert: AlertDescription) -> bool {
     CERTIFICATE_ALERTS.contains(&u8::from(alert))
 }
 
-/// Recognises a refusal of the gateway's certificate in the error that ended a handshake's stream. TLS 1.3 refuses it only after the
-/// gateway considers the connection established.
+/// Returns the node's refusal if this stream error is a TLS alert about the gateway's certificate. In TLS 1.3 that
+/// alert arrives only after the gateway considers the connection established.
 pub(super) fn refusal_in(error: &io::Error) -> Option<LinkError> {
     let Some(TlsFailure::AlertReceived(alert)) = failure(error) else { return None };
     is_certificate_alert(*alert).then(|| {
@@ -85,7 +85,8 @@ impl Link {
         Self::accept_hello(hello, address, None, tls).await
     }
 
-    /// Accepts a link whose TLS client hello was already read, or whose byte stream came over the link of another gateway.
+    /// Completes the TLS handshake of a link whose client hello was already read. `carrier` is the gateway that relays
+    /// the byte stream, if any.
     pub(crate) async fn accept_hello<S: ByteStream>(
         hello: StartHandshake<S>,
         address: SocketAddr,

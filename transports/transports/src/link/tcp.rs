@@ -17,8 +17,8 @@ impl Link {
     }
 }
 
-/// Sets the options that both sides use on a TCP connection: send at once, and buffer no more than can soon be sent, so that alarms need
-/// not wait behind it.
+/// Sets the options that both sides use on a TCP connection. It disables Nagle's algorithm and, on Linux, limits the
+/// socket's unsent bytes, so that an alarm does not wait behind a long queue.
 pub fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(any(target_os = "linux", target_os = "android"))]

@@ -108,8 +108,8 @@ impl ServerHandle {
     }
 
     /// Announces that this node is about to serve gateways. Arriving gateways then wait for up to a quarter of a second
-    /// instead of trying another node. Once they take half of the slots for unauthenticated connections, further ones
-    /// are refused at once.
+    /// instead of trying another node. Once half of the slots for unauthenticated connections are taken, further
+    /// gateways are refused at once.
     pub fn take_over_gateways(&self) {
         self.serving.take_over();
     }

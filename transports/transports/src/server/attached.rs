@@ -41,10 +41,10 @@ struct AttachedTwin {
     /// Attaches under way.
     attaching: u32,
     sent: Version,
-    /// The version whose delivery the twin is known to have recorded.
+    /// The latest version of `desired` that the twin is known to have recorded as delivered.
     recorded: Version,
     dirty: bool,
-    /// Ticket of the twin's place in the queue.
+    /// The ticket of the twin's entry in the fetch queue; an entry with another ticket is stale.
     queued: Option<u64>,
     /// Ticket of the fetch under way; a reply with another ticket is stale.
     fetching: Option<u64>,

@@ -72,7 +72,8 @@ pub struct VerifiedHello {
 pub struct SessionGrant {
     /// Number of the session on this node; unique for the node's run.
     pub session: u64,
-    /// The rank of this node among the site's successive owners.
+    /// The site epoch, lineage and term in which this node leads the site's cell. A later leader of the site has a
+    /// higher value.
     pub owner: OwnerOrder,
     /// The site's enrolment is open.
     pub enrolment_open: bool,
@@ -109,8 +110,9 @@ pub trait SessionBackend: Send + Sync + 'static {
         gateway: &GatewayId,
     ) -> impl Future<Output = Result<Option<GatewayCredential>, Refusal>> + Send;
 
-    /// The credentials in this node's replica, if it leads the gateway's cell. They may admit a gateway, since [`Self::open_session`] confirms the
-    /// leadership. A refusal must rest on [`Self::credential`].
+    /// The gateway's credentials in this node's replica, if this node leads the gateway's cell. They may be stale, but
+    /// are enough to admit the gateway, since [`Self::open_session`] confirms the leadership. To refuse a gateway, look
+    /// it up with [`Self::credential`].
     fn local_credential(&self, gateway: &GatewayId) -> Option<GatewayCredential> {
         let _ = gateway;
         None
@@ -126,7 +128,8 @@ pub trait SessionBackend: Send + Sync + 'static {
         async { Vec::new() }
     }
 
-    /// Decides on a box without credentials, which has proven that it holds the key in its request.
+    /// Accepts or declines the enrolment of a box that has no credentials yet. The box has already proven that it holds
+    /// the key in its request.
     fn enrol(&self, request: Enrol, peer: SocketAddr) -> impl Future<Output = Result<EnrolAnswer, Refusal>> + Send {
         let _ = (request, peer);
         async {
@@ -171,14 +174,15 @@ pub trait SessionBackend: Send + Sync + 'static {
     /// Closes the session. A newer session of the same gateway is not affected.
     fn close_session(&self, gateway: &GatewayId, session: u64);
 
-    /// Tells operators that the gateway ended its session at once, because it has already reported to a newer owner of
-    /// the site, such as a later lineage of this cluster.
+    /// Tells operators that the gateway ended its session at once because this node is stale. The gateway has already
+    /// reported to a later leader of its site, for example in a later lineage of this cluster.
     fn left_as_stale(&self, gateway: &GatewayId) {
         let _ = gateway;
     }
 
-    /// Submits a command to a twin. `bytes` is its weight for admission (its encoded size); over the budget, the answer
-    /// is `Busy` at once. The commands that one session submits for one twin are executed in the order of these calls.
+    /// Submits a command to a twin. `bytes` is its weight for admission, an estimate of its memory; over the budget,
+    /// the answer is `Busy` at once. The commands that one session submits for one twin are executed in the order of
+    /// these calls.
     fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle);
 
     /// Submits, like [`SessionBackend::submit`], a command that alarms wait for. It may use the share of the budgets
@@ -235,7 +239,7 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, release);
     }
 
-    /// The holder of an uplink answers [`Downlink::ask_holder`].
+    /// Takes the uplink holder's answer to [`Downlink::ask_holder`].
     fn holder_answered(&self, gateway: &GatewayId, answer: HolderAnswer) {
         let _ = (gateway, answer);
     }
@@ -249,8 +253,8 @@ pub trait SessionBackend: Send + Sync + 'static {
     fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat);
 }
 
-/// Is notified when twins change, and reads the changes itself later. Called with locks held, so it must only take a
-/// note.
+/// A receiver of notifications that twins have changed, which reads the changes itself later. It is called with locks
+/// held, so it must only record the twin's id.
 pub trait TwinWatcher: Send + Sync {
     /// Notes that `twin` changed.
     fn changed(&self, twin: &TwinId);

@@ -1,6 +1,8 @@
-//! Paces the attaches of idle devices, so that devices with work do not wait behind millions of them after a failover.
+//! Paces the attaches of idle devices, so that after a failover, devices with messages to send do not wait behind
+//! millions of idle ones.
 //!
-//! Idle devices wait on their gateway, which asks for a quota for each frame. The node holds no attach back, so a session's commands keep their order.
+//! A gateway asks for a quota before each frame of such attaches, so the idle devices wait on the gateway. The node
+//! never delays an attach that it has received, so a session's commands keep their order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +22,11 @@ use crate::limits::{
 /// A session's state for paced attaches.
 #[derive(Default)]
 pub(super) struct BackgroundAttaches {
-    /// The latest request, and the permit for its response.
+    /// The gateway's latest request for a quota, and the permit for the response.
     request: Mutex<Option<(AttachQuota, OwnedSemaphorePermit)>>,
     requested: Notify,
-    /// The unused quota. Dropping the sender ends the wait for its use.
+    /// The quota that was granted but is not used yet. Dropping the sender stops `grant_quotas` from waiting for its
+    /// use.
     granted: Mutex<Option<(OwnedSemaphorePermit, oneshot::Sender<()>)>>,
     /// The unattached devices whose `desired` has changed.
     wanted: Mutex<BTreeSet<TwinId>>,
@@ -41,7 +44,8 @@ impl BackgroundAttaches {
         self.granted.lock().take().map(|(quota, _)| quota)
     }
 
-    /// Asks the gateway to attach a device at once. Beyond the bound, the device waits for its turn.
+    /// Asks the gateway to attach a device at once, without a quota. If [`SESSION_TWINS_MAX`] such requests are already
+    /// pending, the device waits for a quota instead.
     pub(super) fn want(&self, twin: &TwinId) {
         let mut wanted = self.wanted.lock();
         if wanted.len() < SESSION_TWINS_MAX && wanted.insert(twin.clone()) {
@@ -50,7 +54,8 @@ impl BackgroundAttaches {
     }
 }
 
-/// Runs until it is dropped. Sends nothing to a gateway that asks for no quota.
+/// Grants the session's attach quotas, and sends its `AttachWanted` frames, until the future is dropped. Sends nothing
+/// to a gateway that never asks for a quota.
 pub(super) async fn pace_attaches(downlink: Arc<SessionDownlink>, quotas: Arc<Semaphore>) {
     downlink.background.requested.notified().await;
     tokio::join!(grant_quotas(&downlink, quotas), send_wanted(&downlink));
@@ -64,7 +69,8 @@ async fn grant_quotas(SessionDownlink { background, stats, out, .. }: &SessionDo
         };
         let Ok(quota) = quotas.clone().acquire_many_owned(request.devices).await else { return };
         if stats.handshakes_open.get() > QUIET_HANDSHAKES_MAX {
-            // Only opened sessions prolong the delay, so that unauthenticated connections cannot.
+            // Keep delaying the quota while many sessions are opening. Count only opened sessions, so that
+            // unauthenticated connections cannot prolong the delay.
             for _ in 0..ATTACH_QUOTA_DELAYS_MAX {
                 let before = stats.sessions.get();
                 sleep_until(Instant::now() + ATTACH_QUOTA_DELAY).await;

@@ -90,7 +90,8 @@ impl<B: SessionBackend> ServerSession<B> {
         Ok(())
     }
 
-    /// The next frame is read only once all items are submitted, so a later detach cannot overtake them.
+    /// Submits the items of an attach request. The next frame is read only once all are submitted, so a later detach
+    /// cannot overtake them.
     async fn attach(&self, attach: Attach, permit: OwnedSemaphorePermit) {
         let outcomes = attach.items.iter().map(|item| (item.twin.clone(), item.stay, item.knows, None)).collect();
         let open = Mutex::new((outcomes, Some(permit)));

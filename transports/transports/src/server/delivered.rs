@@ -24,8 +24,9 @@ use crate::limits::{ATTACH_ITEMS_MAX, SESSION_TWINS_MAX};
 
 type DeliveredVersions = HashMap<TwinId, Version>;
 
-/// Most pending notes: a session's limit of twins, for each of the two generations. Only a gateway that attaches and
-/// detaches faster than notes are submitted reaches this. It repeats the dropped notes after its next attach.
+/// Most deliveries that wait to be recorded: a session's limit of twins, for each of `fresh` and `due`. Only a gateway
+/// that attaches and detaches faster than deliveries are recorded reaches this. It repeats the dropped confirmations
+/// after its next attach.
 const NOTES_MAX: usize = 2 * SESSION_TWINS_MAX;
 
 /// Deliveries that are not yet noted in their twins, for at most [`NOTES_MAX`] twins.

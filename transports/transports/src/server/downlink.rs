@@ -60,7 +60,7 @@ pub(super) struct SessionDownlink {
     deltas_wake: Notify,
     /// Number of the session; 0 until it is open.
     session: AtomicU64,
-    /// The owner's rank, which every delta carries. Set before the first twin is attached.
+    /// The session's site epoch, lineage and term, which every delta carries. Set before the first twin is attached.
     owner: Mutex<OwnerOrder>,
     fetching: AtomicUsize,
     wake: Notify,
@@ -300,7 +300,8 @@ impl AnswerSink for FetchAnswerSink {
 /// fetches, and records deliveries.
 pub(super) async fn fetch_desired<B: SessionBackend>(session: &ServerSession<B>) {
     let downlink = &session.downlink;
-    // An idle session has no timer, since thousands of them would keep the node busy.
+    // The timers below run only while there is work, since the timers of thousands of idle sessions would keep the node
+    // busy.
     let retries = async {
         loop {
             downlink.fetch_failed.notified().await;

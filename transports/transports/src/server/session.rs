@@ -132,8 +132,8 @@ pub(super) async fn run_session<B: SessionBackend>(
     // Keep the link open until its proxied gateways have moved to this gateway's next link.
     if let Some(carrying) = session.carrying.as_ref().filter(|carrying| carrying.passengers() > 0)
         && (refusal.as_ref().is_none_or(|refusal| refusal.code != RefusalCode::Revoked)
-            // A revoked session whose gateway still has credentials was only rotated. A gateway without any must stop
-            // relaying at once.
+            // Rotating credentials also ends a session as `revoked`, and that gateway may keep relaying. A gateway that
+            // has no credentials left must stop relaying at once.
             || !matches!(session.backend.credential(&session.gateway).await, Ok(None)))
     {
         heartbeats.shutdown().await;

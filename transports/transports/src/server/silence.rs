@@ -10,8 +10,8 @@ use tracing::Span;
 use crate::limits::{LINK_SILENCE_MAX, SILENCE_CHECK_INTERVAL};
 use crate::link::Link;
 
-/// Silence is counted in sweeps, not in time, because a node that was stalled itself has not yet read what arrived
-/// meanwhile.
+/// The number of consecutive sweeps without traffic after which a link is closed. Silence is counted in sweeps, not in
+/// time, because a node that was itself stalled has not yet read the packets that arrived meanwhile.
 const SILENT_SWEEPS_MAX: u128 = LINK_SILENCE_MAX.as_millis() / SILENCE_CHECK_INTERVAL.as_millis() - 1;
 
 /// The QUIC links of all sessions. One sweep over them costs far less than a timer for each.

@@ -24,7 +24,7 @@ pub(super) fn clipped(mut refusal: Refusal) -> Refusal {
         | Refusal::Busy { what: text, .. }
         | Refusal::Unavailable { message: text, .. }
         | Refusal::Invalid { message: text } => clip(text),
-        // The others hold numbers and names, which have short bounds of their own.
+        // The other refusals hold only numbers and names, which are short.
         _ => {}
     }
     refusal.without_foreign_site()

@@ -1,4 +1,4 @@
-//! The CA's two files: loading them, and creating them if no gateway can trust another CA yet.
+//! Loads the CA's certificate and key files, and creates them if no gateway can depend on an earlier CA.
 
 use std::fs;
 use std::io;
@@ -24,16 +24,18 @@ const CA_NAME: &str = "Twinmesh node CA";
 /// The policy for a CA that is missing from the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingCaPolicy {
-    /// A new CA is created: nobody trusts another one yet.
+    /// A new CA is created, because no gateway trusts an earlier one.
     IsMade,
-    /// The directory is refused: gateways trust the CA that was there.
+    /// Opening fails, because gateways trust only the missing CA.
     IsRefused,
-    /// The operator asked for a new CA. If the directory's own CA is still there, the request is refused, so that a
-    /// forgotten flag cannot replace a CA that is lost later. Any other CA found there is adopted as the new one.
+    /// The operator asked for a new CA (`--new-ca`). If the directory's own CA is still there, opening fails, so that
+    /// the flag cannot stay in a service file and silently replace a CA that is lost later. A foreign CA in the
+    /// directory is adopted as the new one.
     IsGivenUp,
 }
 
-/// The record of which CA is a directory's own. It is kept apart from the CA's files, which look just as valid when they are another node's.
+/// The record of which CA is a data directory's own. It is stored apart from the CA's files, because files copied from
+/// another node would look just as valid.
 pub trait OwnCaRecord: Send + Sync {
     /// SHA-256 of the CA's public key, in hexadecimal; `None`: the directory has none yet.
     fn known(&self) -> Result<Option<String>, TlsError>;
@@ -167,7 +169,8 @@ pub(super) fn read_ca(dir: &Path, seal: Option<&CaKeyCipher>, in_clear: bool) ->
     let key = read_key(&key_path, &text, seal)?;
     let written = match seal {
         _ if in_clear => unsealed(&key_path, &text, seal)?,
-        // Sealing the file at the start failed, for example on a full disk.
+        // The file is still unsealed, because sealing it failed when the node started, for example on a full disk. Seal
+        // the backup's copy.
         Some(seal) if !is_sealed(&text) => seal.seal(&text)?,
         _ => text,
     };

@@ -9,10 +9,11 @@ use crate::frames::uplink::{Neighbour, Uplink};
 
 /// A holder that has had no link to the node for this long counts as lost. A node's failover takes less time.
 pub const HOLDER_AWAY_MAX: Duration = Duration::from_secs(5);
-/// Interval between the turns in which gateways claim: long enough for the next gateway to learn of a grant first.
+/// Interval between the turns in which a site's gateways claim the uplink: long enough for the next gateway to learn
+/// that the previous claim was granted.
 pub const CLAIM_TURN: Duration = Duration::from_millis(300);
-/// A gateway that started within this time claims after all that have run for longer, since it may be a new box or in a
-/// restart loop.
+/// A gateway that started within this time claims the uplink only after all gateways that have run for longer, since it
+/// may be a new box or in a restart loop.
 pub const YOUNG_FOR: Duration = Duration::from_secs(60);
 /// A pinned gateway takes the uplink from a working holder once it has been connected for this long.
 pub const PINNED_AFTER: Duration = Duration::from_secs(60);
@@ -44,7 +45,7 @@ pub struct OpenSessionInfo {
     pub open_for: Duration,
 }
 
-/// A gateway's knowledge, the input of the rules.
+/// The input of the rules: what a gateway knows about its site's uplink and about itself.
 #[derive(Clone, Copy, Debug)]
 pub struct UplinkKnowledge<'a> {
     /// The gateway's own name.
@@ -61,7 +62,7 @@ pub struct UplinkKnowledge<'a> {
     pub session: Option<OpenSessionInfo>,
     /// Time for which the gateway has been running.
     pub up_for: Duration,
-    /// Number of failed claims to end this epoch, and the time since the last one.
+    /// The number of this gateway's refused claims in the current epoch, and the time since the last one.
     pub claimed: Option<(u32, Duration)>,
 }
 
@@ -103,8 +104,8 @@ impl<'a> UplinkKnowledge<'a> {
         }
     }
 
-    /// How much longer the gateway stays on a proxy that has released the uplink. It waits for its turn to claim, since
-    /// only the next claimant needs its own link.
+    /// How much longer the gateway keeps using a proxy that has released the uplink. It stays until its own turn to
+    /// claim, since only the next claimant needs a link of its own.
     pub fn stays_for(&self) -> Duration {
         let is_carried = self.session.is_some_and(|session| session.is_carried);
         if is_carried && self.uplink.one && self.uplink.holder.is_none() {
@@ -124,7 +125,7 @@ impl<'a> UplinkKnowledge<'a> {
         // How long the holder has been unusable, and the grace period before a claim.
         let gone = match (self.other_holder(), self.holder) {
             (None, _) => Some((self.known_for, Duration::ZERO)),
-            // The holder's LAN address is unknown, so only the node can ask it.
+            // The holder's LAN address is unknown, so only the node can check whether the holder is alive.
             (Some(_), _) if self.uplink.held_by().is_none() => Some((self.known_for, Duration::ZERO)),
             (Some(_), HolderStatus::Silent(silent)) => Some((silent, Duration::ZERO)),
             // A holder that can receive from the node but not send to it alternates between `Away` and `Linked`, so
@@ -156,8 +157,9 @@ impl<'a> UplinkKnowledge<'a> {
     }
 }
 
-/// The pause after this many refused claims. Claims come in pairs: the first makes the node ask the holder, which then
-/// probes its neighbours. Only after that does the claimant know whether the holder can reach it.
+/// The pause after this many refused claims. Claims come in pairs, with the backoff between pairs. The first claim of a
+/// pair makes the node ask the holder, which then probes its neighbours. Only the second claim can therefore count the
+/// holder among the gateways that reach the claimant.
 fn pause_after(claims: u32) -> Duration {
     if claims % 2 == 1 {
         return CLAIM_AGAIN_MIN;

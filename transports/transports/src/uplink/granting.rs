@@ -12,7 +12,7 @@ pub const HOLDER_ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A node that became leader within this time may not have heard from all gateways yet, so the holder may still be
 /// reconnecting.
 pub const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
-/// The number of changes of a site's holder that need no pause between them.
+/// The number of times that a site's holder may change in a row before further changes need a pause.
 const QUICK_CHANGES: u32 = 4;
 /// First pause before a further change of holder. It doubles with each change.
 const CHANGE_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -69,21 +69,21 @@ pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> ClaimDeci
 pub struct ContestedClaim {
     /// The holder's answer, if one came in time.
     pub answer: Option<HolderAnswer>,
-    /// The holder has no link of its own to the node, and the wait for its return is over.
+    /// The holder has no link of its own to the node, and the node has stopped waiting for it to reconnect.
     pub holder_is_lost: bool,
     /// The operator wants the claimant to hold the uplink.
     pub is_pinned: bool,
     /// The number of other gateways of the LAN that have sessions.
     pub others: usize,
-    /// How long the node has led.
+    /// How long this node has been the leader of the site's cell.
     pub leading_for: Duration,
 }
 
 /// Decides a claim against a holder, once the holder has answered or timed out.
 ///
-/// This converges. Against a holder that answers, each change raises the number of gateways that reach the holder. The
-/// exception is a change to the pinned gateway, which wins a tie, and so cannot lose the uplink again to an equal
-/// number.
+/// The choice of holder converges. While holders answer, each change raises the number of gateways that can reach the
+/// holder. The exception is a change to the pinned gateway, which also wins a tie. It cannot lose the uplink again in a
+/// tie, so the holder does not flip back and forth.
 pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
     let ContestedClaim { answer, holder_is_lost, is_pinned, others, leading_for } = contest;
     match answer {

@@ -183,8 +183,8 @@ async fn data_written_before_the_close_arrives() {
     assert_eq!(read.len(), BYTES);
 }
 
-/// The data queued ahead of an alarm is bounded, whatever the other streams have to send: here the alarm must arrive before a full window
-/// of theirs does.
+/// The data queued ahead of an alarm is bounded, however much the other streams have to send. Here the alarm must
+/// arrive before the relay has forwarded one full stream window.
 #[tokio::test]
 async fn an_alarm_overtakes_the_backlog_of_other_streams() {
     const CARRIED_MEANWHILE: u64 = 160 * 1024;

@@ -68,8 +68,8 @@ async fn a_roamed_notice_follows_the_attach_result_for_another_gateways_device()
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
         "esl-0" => Ok(CommandAnswer::Held(Box::new(held(9)))),
-        // A stay that was attached earlier gets its attachment number for the messages of that time, although it has
-        // since lost the device.
+        // The gateway attached this device earlier, and has since lost it. It still gets the old attachment number, for
+        // the messages that it has from that time.
         "esl-1" => Ok(CommandAnswer::Attached {
             attachment: AttachmentNo::new(4),
             desired_version: Version::new(3),

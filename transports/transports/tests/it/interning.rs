@@ -1,4 +1,4 @@
-//! Both ends of interning agree, whatever is sent.
+//! Tests that the receiver of interned ids and paths decodes exactly what the sender encoded.
 
 use proptest::prelude::*;
 use twin_core::command::StateBody;

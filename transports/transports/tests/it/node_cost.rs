@@ -20,7 +20,7 @@ use crate::batcher::StateBatcher;
 const PROPERTIES: usize = 12;
 /// Most allocations of one update: the row and its shared handle. Measured 2.0.
 const ALLOCATIONS_MAX: f64 = 2.5;
-/// Most bytes of the hot row. Measured 370.
+/// Most bytes of the twin's hot row, which holds everything that a report writes. Measured 370.
 const ROW_BYTES_MAX: usize = 400;
 
 fn sender() -> MessageSender {

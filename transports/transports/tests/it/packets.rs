@@ -1,4 +1,4 @@
-//! Packets as large as the path carries, and no larger.
+//! Tests of MTU discovery: QUIC packets grow as large as the path allows, and no larger.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

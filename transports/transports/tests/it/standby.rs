@@ -72,8 +72,8 @@ async fn gateways_do_not_wait_for_a_takeover_when_handshake_slots_are_scarce() {
     });
     let credentials = server.gateway("store-1", "gw-1");
     server.handle.take_over_gateways();
-    // Retry, since a slow machine may take that long without any wait, and the previous attempt may still hold the only
-    // slot.
+    // Retry, because on a slow machine even an immediate refusal may take longer than `TAKE_OVER_WAIT_MAX`, and the
+    // previous attempt may still hold the only slot.
     let at_once = async {
         loop {
             let begun = tokio::time::Instant::now();

@@ -497,8 +497,8 @@ fn after_a_site_wide_power_cut_a_new_holder_is_chosen_quickly() {
         }
         let holder = play.number(play.uplink.holder.as_ref().unwrap());
         (0..10).for_each(|it| play.start(it));
-        // The holder does not come back. If the others waited for longer-running gateways, the claim would take ten
-        // turns.
+        // The holder does not come back. All other gateways have just started; if each still waited for longer-running
+        // ones, the first claim would come only after ten turns.
         play.gateways[holder].is_up = false;
         let held_after = until_held(&mut play);
         assert!(held_after < Duration::from_secs(2), "seed {seed}: {held_after:?}");
