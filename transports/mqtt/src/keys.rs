@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_valid_for_its_device_until_expiry_in_any_encoding() {
+    fn token_is_valid_only_for_its_device_and_until_expiry() {
         let (lamp, key) = device("lamp-7");
         let at = |seconds: i64| WallTime::new(seconds * 1000);
         for resource in ["hub%2Fdevices%2Flamp-7", "hub%2fdevices%2flamp-7", "hub/devices/lamp-7"] {

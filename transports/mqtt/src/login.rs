@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_will_needs_an_allowed_topic_and_other_azure_wills_are_ignored() {
+    fn plain_will_needs_an_allowed_topic_and_a_non_telemetry_azure_will_is_ignored() {
         let key = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-6").unwrap()).to_base64();
         let with = |connect: ConnectPacket, topic: &str, qos| {
             let will = MqttWill { qos, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };

@@ -75,7 +75,7 @@ mod tests {
     /// The Python SDK (`azure-iot-hub` 2.7.0) generated this token with the key
     /// `BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=`.
     #[test]
-    fn policy_token_parses_in_any_field_order() {
+    fn policy_token_verifies_even_with_its_fields_reversed() {
         let token = "SharedAccessSignature sr=twins.example&sig=68BX9X847dwUEJWl0w2GYFPp%2B%2B5LTFdnToMxGGac1CQ%3D&se=2000000000&skn=back-office";
         let parsed = SasToken::parse(token).unwrap();
         assert_eq!((parsed.resource(), parsed.policy()), ("twins.example", Some("back-office")));

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn patch_needs_earlier_pubacks_but_a_whole_section_does_not() {
+    fn only_in_azures_dialect_does_delivery_wait_for_earlier_pubacks() {
         for (dialect, expected) in
             [(TopicDialect::Azure, [None, Some(6), Some(7)]), (TopicDialect::Plain, [Some(6), None, Some(7)])]
         {

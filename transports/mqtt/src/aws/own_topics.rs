@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_needs_one_body_and_a_plain_topic() {
+    fn a_publish_call_needs_one_body_and_a_custom_topic_without_wildcards() {
         let read = |text: &str| message_of(&parse(text.as_bytes(), "test").unwrap().into());
         for (body, sent) in
             [(r#""body":"on""#, &b"on"[..]), (r#""body":{"a":1}"#, br#"{"a":1}"#), (r#""bodyBase64":"/w==""#, &[255])]

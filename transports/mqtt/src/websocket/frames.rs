@@ -122,7 +122,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn fragmented_messages_with_pings_decode_at_any_read_size() {
+    fn fragmented_messages_with_pings_decode_at_several_read_sizes() {
         let long = vec![3; 70_000];
         let bytes = [
             frame(0x82, b"one"),

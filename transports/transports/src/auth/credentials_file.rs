@@ -194,7 +194,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_accepted_in_every_file() {
+    fn credentials_certificate_and_key_files_may_have_a_byte_order_mark() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let save =

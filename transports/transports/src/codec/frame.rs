@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_payload_that_the_rules_admit_fits_every_frame() {
+    fn the_deepest_valid_payload_fits_call_result_and_event_frames() {
         let array = |inner| Value::Array(vec![inner]);
         let object = |inner| Value::Object(Members::from([("k".into(), inner)]));
         for nest in [&array as &dyn Fn(Value) -> Value, &object] {

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn no_caller_can_name_the_methods_of_tunnels() {
+    fn tunnel_method_names_are_refused_in_user_calls() {
         for method in [OPEN_TUNNEL, USE_TUNNEL] {
             assert!(twin_core::rules::check_name(method, "method").is_err());
         }

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_limit_new_twins_are_dropped_and_pending_twins_still_update() {
+    fn at_the_limit_deliveries_for_further_twins_are_dropped_but_pending_ones_are_updated() {
         let notes = UnrecordedDeliveries::default();
         notes.note((0..NOTES_MAX + 100).map(|number| (twin(number), v(1))));
         notes.note([(twin(0), v(2)), (twin(NOTES_MAX + 200), v(2))]);

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_grows_with_the_sessions_of_its_source() {
+    fn a_source_gets_more_handshake_slots_as_it_opens_sessions() {
         let places = HandshakeSlots::new(1024);
         let take_all = || std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect::<Vec<_>>();
         let mut sessions = Vec::new();

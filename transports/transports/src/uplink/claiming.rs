@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_claims_from_an_unlisted_holder_but_not_from_a_linked_one() {
+    fn the_uplink_is_claimed_from_a_holder_without_a_lan_address_but_not_from_a_connected_one() {
         let me = name("new");
         let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
         let claims_in = |uplink: Uplink, holder| {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_linked_holder_that_fails_to_relay_counts_as_unlinked() {
+    fn a_connected_holder_that_fails_to_relay_counts_as_disconnected() {
         let (me, uplink) = (name("g2"), uplink("g1", &["g1", "g2"]));
         let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
         let claims_in = |holder, not_carried_for| {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_release_proxied_gateways_switch_to_their_own_links_in_turn() {
+    fn after_the_holder_gives_up_the_uplink_proxied_gateways_switch_to_own_links_in_turn() {
         let mut uplink = uplink("gone", &["g1", "g2"]);
         uplink.holder = None;
         let [first, second] = ["g1", "g2"].map(name);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newly_started_gateway_claims_last_unless_all_are_new() {
+    fn a_newly_started_gateway_claims_the_uplink_last_unless_all_are_new() {
         let (me, mut uplink) = (name("g2"), uplink("g1", &["g2", "g3", "g4"]));
         let session = Some(OpenSessionInfo { is_carried: false, open_for: Duration::ZERO });
         let claims_in = |uplink: &Uplink| {

@@ -128,7 +128,7 @@ async fn a_reply_dropped_by_a_dying_grain_is_a_retryable_refusal() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_stream_stops_being_read_while_eight_batches_are_open() {
+async fn a_stream_is_not_read_while_eight_batches_are_unacknowledged() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     *server.backend.answering.lock() = Answering::Held;

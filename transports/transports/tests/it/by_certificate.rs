@@ -87,7 +87,7 @@ async fn over_tcp_only_the_registered_certificate_is_accepted() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_with_the_registered_certificate_is_welcome_without_a_challenge() {
+async fn the_registered_certificate_opens_a_session_without_a_challenge() {
     let server = TestServer::start();
     let credentials = server.certified("gw-1", &certificate(9999));
     let (gateway, frame) = answer(&server, &credentials, hello_by_certificate(&credentials)).await;
@@ -235,7 +235,7 @@ async fn tls_refuses_a_certificate_without_its_key_and_oversized_chains() {
 }
 
 #[twin_sim_kernel::test]
-async fn tls_sessions_are_never_resumed() {
+async fn a_second_connection_is_offered_no_0_rtt_resumption() {
     let server = TestServer::start();
     let mine = certificate(9999);
     let credentials = server.certified("gw-1", &mine);

@@ -252,7 +252,7 @@ async fn a_cut_link_times_out_in_ten_seconds_but_an_idle_link_stays_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unanswered_messages_postpone_the_keep_alive_ping() {
+async fn messages_that_need_no_answer_postpone_the_keep_alive_ping() {
     let node = Node::new();
     let (node, gateway) = node.link(tokio::io::duplex(64 * 1024)).await;
     let _controls = welcomed(&node, &gateway).await;

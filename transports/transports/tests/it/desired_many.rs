@@ -95,7 +95,7 @@ async fn changes_of_many_twins_share_frames_and_each_comes_once() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_slow_gateway_misses_no_version_and_its_queue_is_bounded() {
+async fn a_slow_gateway_gets_deltas_without_gaps_and_its_queue_is_bounded() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 500, 1).await;
     // Far more than the stream's window holds, so most changes are only noted, and fetched later.
@@ -151,7 +151,7 @@ async fn mixed_fetched_and_forwarded_changes_reach_the_last_version_without_a_ga
 }
 
 #[twin_sim_kernel::test]
-async fn a_change_too_large_for_its_operations_is_fetched_and_does_not_end_the_session() {
+async fn a_change_with_oversized_operations_is_fetched_instead_of_forwarded() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 1).await;
     change(&server.backend, &twin(0), 2, Value::String("x".repeat(DELTA_BYTES_MAX).into()));

@@ -8,7 +8,7 @@ use twin_transports::endpoint::client_endpoint;
 const ENDPOINT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 #[twin_sim_kernel::test]
-async fn a_gateways_endpoint_fits_a_small_box() {
+async fn a_gateways_quic_endpoint_allocates_less_than_4_mib() {
     let node = SocketAddr::from((Ipv4Addr::LOCALHOST, 8443));
     let cost = allocation_counter::measure(|| drop(client_endpoint(node).unwrap()));
     assert!(cost.bytes_max < ENDPOINT_BYTES_MAX, "{} bytes", cost.bytes_max);

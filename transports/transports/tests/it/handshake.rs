@@ -26,7 +26,7 @@ async fn refusal_of(server: &TestServer, credentials: &Credentials, hello: &Hell
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_with_its_credentials_is_welcome() {
+async fn a_gateway_with_valid_credentials_gets_a_session() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, welcome) = Gateway::open(&server, &credentials).await;
@@ -42,7 +42,7 @@ async fn a_gateway_with_its_credentials_is_welcome() {
 }
 
 #[twin_sim_kernel::test]
-async fn all_wrong_credentials_get_the_same_refusal_and_open_no_session() {
+async fn a_wrong_secret_name_product_key_or_site_gets_the_same_refusal() {
     let server = TestServer::start();
     let good = server.gateway("store-1", "gw-1");
     let other_site = server.gateway("store-2", "gw-2");
@@ -128,7 +128,7 @@ async fn a_node_with_another_ca_is_not_trusted() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_restarted_node_keeps_its_ca_and_old_credentials_hold() {
+async fn a_restarted_node_keeps_its_ca_and_old_credentials_stay_valid() {
     let dir = tempfile::tempdir().unwrap();
     let first = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
     let again = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &["10.0.0.1".into()]).unwrap();
@@ -232,7 +232,7 @@ async fn a_second_stream_before_the_welcome_is_refused() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_session_cannot_begin_with_anything_but_the_handshake() {
+async fn a_state_stream_or_call_result_in_place_of_the_handshake_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let mut gateway = Gateway::connect(&server, &credentials).await;

@@ -67,7 +67,7 @@ async fn random_bytes_are_refused() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_frame_that_claims_4_gb_is_refused_at_its_length() {
+async fn a_length_prefix_of_4_gb_is_refused_without_waiting_for_the_body() {
     before_auth(&[0xff, 0xff, 0xff, 0xff, 0x92], false, RefusalCode::FrameTooLong).await;
     on_state_stream(&[0xff, 0xff, 0xff, 0xff, 0x92], false, RefusalCode::FrameTooLong).await;
 }
@@ -91,7 +91,7 @@ async fn an_empty_frame_is_refused() {
 }
 
 #[twin_sim_kernel::test]
-async fn an_unknown_kind_is_skipped_and_counted() {
+async fn a_frame_of_an_unknown_kind_is_skipped_and_counted() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -132,7 +132,7 @@ async fn bad_batch(batches: Vec<StateBatch>, words: &str) {
 }
 
 #[twin_sim_kernel::test]
-async fn an_unknown_index_is_refused_with_the_whole_batch() {
+async fn an_unknown_twin_or_path_index_is_refused_with_the_whole_batch() {
     let good = message(0, WireBody::Lost);
     bad_batch(
         vec![batch(1, vec!["esl-1"], vec![good.clone(), message(1, WireBody::Lost)])],
@@ -144,12 +144,12 @@ async fn an_unknown_index_is_refused_with_the_whole_batch() {
 }
 
 #[twin_sim_kernel::test]
-async fn batch_numbers_rise_by_one() {
+async fn a_gap_in_batch_numbers_is_refused() {
     bad_batch(vec![batch(1, vec!["esl-1"], vec![]), batch(3, vec![], vec![])], "batch 3 follows batch 1").await;
 }
 
 #[twin_sim_kernel::test]
-async fn a_number_range_that_overflows_is_refused() {
+async fn a_sequence_number_range_that_overflows_is_refused() {
     let mut overflowing = message(0, WireBody::Lost);
     overflowing.more = u64::MAX;
     bad_batch(vec![batch(1, vec!["esl-1"], vec![overflowing])], "2^64").await;

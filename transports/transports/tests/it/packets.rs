@@ -41,14 +41,14 @@ async fn packets_keep_the_usual_size_by_default() {
 
 #[tokio::test]
 #[ignore = "for a network of 1500 bytes: run by the test below"]
-async fn packets_of_a_usual_network() {
+async fn packets_fit_an_mtu_of_1500() {
     let found = find_packets_of(ETHERNET_PAYLOAD_BYTES - 100, true).await;
     assert!(found <= ETHERNET_PAYLOAD_BYTES, "{found}");
 }
 
 #[test]
 fn a_network_that_carries_1500_bytes_gets_packets_that_fit() {
-    let inside = r#"ip link set lo mtu 1500 up && exec "$0" --exact packets::packets_of_a_usual_network --ignored"#;
+    let inside = r#"ip link set lo mtu 1500 up && exec "$0" --exact packets::packets_fit_an_mtu_of_1500 --ignored"#;
     let mut command = Command::new("unshare");
     command.args(["--net", "sh", "-c", inside]).arg(std::env::current_exe().unwrap());
     let can = Command::new("unshare").args(["--net", "ip", "link", "set", "lo", "mtu", "1500", "up"]).output();

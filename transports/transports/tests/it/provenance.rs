@@ -24,7 +24,7 @@ fn frame(class: StreamClass, body: &[u8], provenance: Provenance) -> Bytes {
 }
 
 #[test]
-fn every_provenance_reaches_the_node_on_every_stream() {
+fn age_and_origin_round_trip_on_state_alarm_and_telemetry_streams() {
     let streams =
         [(StreamClass::State, EMPTY_REPORT), (StreamClass::Alarms, b"\xa1l"), (StreamClass::Telemetry, EVENT)];
     for age_ms in [0, 2000, u64::from(u32::MAX) + 1, u64::MAX] {

@@ -461,7 +461,7 @@ fn play(seed: u64, end: End) {
 }
 
 #[test]
-fn after_any_faults_the_uplink_settles_on_one_holder() {
+fn after_random_faults_the_uplink_settles_on_one_holder() {
     (0..60).for_each(|seed| play(seed, End::Whole));
 }
 
