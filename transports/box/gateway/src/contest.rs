@@ -1,8 +1,8 @@
 //! Decides when this gateway tries to attach a device that another gateway serves. A pure state machine: the caller
 //! passes in the time.
 //!
-//! - A device heard here within the last minute is in reach. Its attach request names the other gateway's attachment
-//!   number, which takes the device over.
+//! - A device is in reach if this gateway has heard it (received a message from it) within the last minute. The attach
+//!   request then carries the other gateway's attachment number, which makes the node allow the takeover.
 //! - For any other device the node decides, based on whether the other gateway is still connected. The attach is
 //!   retried with exponential backoff, at least once a minute.
 //! - Messages from early in an outage cause no takeover, even if the application repeats `attach`: they would overwrite
@@ -74,8 +74,9 @@ impl DeviceContention {
         self.yields_until
     }
 
-    /// Returns the attachment number to put in an attach request. `saw` is the number of this gateway's last
-    /// attachment. For a device in reach, the newest known number is used, which takes the device over.
+    /// Returns the attachment number to put in an attach request. This is normally `saw`, the number of this gateway's
+    /// last attachment. If the device was heard recently, it is the newest known number, which makes the node allow a
+    /// takeover.
     pub(crate) fn names(&self, saw: AttachmentNo, now: Duration) -> AttachmentNo {
         if self.is_in_reach(now) { saw.max(self.newest) } else { saw }
     }
@@ -111,7 +112,7 @@ impl DeviceContention {
             }
             self.loss_pause = Backoff::new(CONTEST_PAUSE_MIN, CONTEST_PAUSE_MAX).after(self.loss_pause);
             self.yields_until = now + self.loss_pause;
-            // The other gateway has heard the device more recently.
+            // Forget when the device was last heard here: the other gateway has heard it more recently.
             (self.heard_at, self.last_message) = (None, LastMessage::None);
         }
         self.yields_until

@@ -1,4 +1,5 @@
-//! Requests to a feature of the node. Unlike messages, requests are not durable: they fail when their session ends.
+//! Requests to a node feature, such as content downloads or local edits. Unlike messages, requests are not durable:
+//! they fail when their session ends.
 
 use std::collections::HashMap;
 
@@ -28,7 +29,7 @@ pub(crate) struct FeatureRequests {
 }
 
 impl FeatureRequests {
-    /// Notes a new session, or with `None` the end of one. Open requests fail.
+    /// Records the start of a session, or with `None` its end. Pending requests fail.
     pub(crate) fn session_changed(&mut self, is_supported: Option<bool>) {
         *self = Self { is_supported, session: self.session + 1, last: self.last, ..Self::default() };
     }

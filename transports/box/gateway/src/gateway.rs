@@ -81,8 +81,9 @@ impl Gateway {
         Self::open_with_desired(options, Vec::new())
     }
 
-    /// Like [`Gateway::open`], with the latest [`DesiredChange`](crate::DesiredChange)'s version and value that the application has stored for each
-    /// device. The node then sends only later changes, and `twind restore --hold` protects these values across the gateway's restarts.
+    /// Like [`Gateway::open`], but resumes from the desired state that the application has stored: for each device, the
+    /// version and value of its latest [`DesiredChange`](crate::DesiredChange). The node then sends only later changes,
+    /// and `twind restore --hold` protects these values across the gateway's restarts.
     pub fn open_with_desired(
         options: Options,
         stored: Vec<(TwinId, crate::Version, crate::Value)>,
@@ -303,8 +304,8 @@ impl Gateway {
     pub async fn shutdown(&self) -> bool {
         let is_reachable = self.shared.with(|core, now| {
             core.closing = true;
-            // This gateway's relay may have stopped at the same moment. Another route is then found soon, so draining
-            // is still worth trying.
+            // A session that ended just now counts as reachable: the gateway that relayed it may be stopping too.
+            // Another route is then found soon, so draining is still worth trying.
             let has_just_left = |left_at| now.saturating_sub(left_at) < self.running.drain_timeout;
             core.session.is_some() || core.left_at.is_some_and(has_just_left)
         });

@@ -28,9 +28,11 @@ pub const COALESCE_NEIGHBOURS_MAX: usize = 64;
 pub const CHUNK_MESSAGES_MAX: usize = 256;
 /// Maximum size of a row with several messages. A larger message gets its own row.
 pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
-/// Age, in rows, after which a row's settled messages are recorded with every commit.
+/// Number of newer rows after which a row counts as long-lived. Its settled (acked, merged or dead-lettered) messages
+/// are then recorded with the next commit, instead of when the writer is idle.
 pub const LINGER_CHUNKS: u64 = 32;
-/// Rows are compacted once settled messages take more than 1/N of the outbox size limit.
+/// Rows are compacted once messages that have left the outbox, but still occupy rows, take more than 1/N of the outbox
+/// size limit.
 pub const GARBAGE_PART: u64 = 8;
 /// Maximum number of rows compacted at a time, which bounds the work per call.
 pub const REWRITES_MAX: usize = 8;
@@ -50,7 +52,7 @@ pub const PATIENCE_MAX_DEFAULT: Duration = Duration::from_millis(250);
 pub const PATIENCE_MIN: Duration = Duration::from_millis(25);
 /// Maximum round-trip or acknowledgement time at which a node counts as nearby: about half of a commit on flash.
 pub const NEAR_ACK_MAX: Duration = Duration::from_millis(10);
-/// The amount by which one slow ack may raise the usual ack time, on top of doubling it.
+/// Caps a sample in the moving average of ack times: a slow ack counts as at most twice the average plus this.
 pub const ACK_TIME_STEP: Duration = Duration::from_millis(1);
 /// File size from which commits save the page allocation state, so that the file opens immediately after a crash; see
 /// `outbox/writer.rs`. Smaller files take about 1 ms per megabyte to reopen.
@@ -71,8 +73,8 @@ pub const DISK_BLOCK_BYTES: u64 = 4096;
 /// written.
 pub const UNWRITTEN_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Maximum number of a device's unsent messages to check for a pending disk write. With more, one is assumed to be
-/// pending.
+/// Maximum number of a device's queued messages that admission checks for a pending disk write. If more are unsent,
+/// such a write is assumed to be pending.
 pub const HELD_LOOK_MAX: usize = 64;
 /// Minimum daily flash budget: enough for a few dozen restarts and a few hundred commits.
 pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
@@ -115,8 +117,8 @@ pub const CARRIED_BYTES_MIN: u64 = 32 * 1024;
 pub const CARRIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Data in flight on a relayed session may delay an alarm by about this long.
 pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
-/// Number of batches in flight from which only batches of [`WORTHWHILE_MESSAGES`] are sent. The number is one if
-/// acknowledgements take no longer than [`GATHER_MAX`].
+/// With this many batches in flight, a further batch is sent only if it has at least [`WORTHWHILE_MESSAGES`] messages.
+/// The threshold is one instead if acks take no longer than [`GATHER_MAX`], and higher on a high-latency link.
 pub const EAGER_BATCHES: usize = 2;
 /// On a high-latency link, one small batch may be in flight per this much of the shortest ack time, so that reports do
 /// not wait for earlier acks.
@@ -124,7 +126,8 @@ pub(crate) const EAGER_BATCH_SPACING: Duration = Duration::from_millis(10);
 /// Maximum number of small batches in flight on a high-latency link. The remaining slots are reserved for batches of at
 /// least [`WORTHWHILE_MESSAGES`].
 pub(crate) const EAGER_BATCHES_MAX: usize = twin_transports::limits::BATCHES_IN_FLIGHT_MAX - 2;
-/// Reports made while a batch has been in flight for no longer than this are gathered into the next batch.
+/// If acks usually arrive within this time, new reports wait for the ack of the batch in flight, and share the next
+/// batch.
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
 /// Number of messages that justifies sending another batch; see [`EAGER_BATCHES`].
 pub const WORTHWHILE_MESSAGES: usize = 64;
@@ -160,8 +163,8 @@ pub const QUIC_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
 pub const REASON_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time that a node gets from `Hello` to `Welcome` before another responding node is tried.
 pub const WELCOME_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The timeout for `Welcome` as a multiple of the connection time, if that exceeds `WELCOME_TIMEOUT_MIN`. The exchange
-/// takes twice as many round trips, plus a commit.
+/// The timeout for `Welcome` as a multiple of the time that connecting took, if that exceeds `WELCOME_TIMEOUT_MIN`. The
+/// session handshake takes twice as many round trips as connecting, plus a commit.
 pub const WELCOME_CONNECTS: u32 = 4;
 /// Minimum delay before checking again whether a standby has become active.
 pub const STANDBY_PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -174,8 +177,8 @@ pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
 /// Timeout of the first connection attempt, including `Welcome`: a few round trips on a mobile network. It doubles with
 /// each attempt, up to [`CONNECT_TIMEOUT`].
 pub const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The timeout of an attempt as a multiple of the period over which the node asks gateways to spread their reconnects,
-/// if that gives a longer timeout. A node that is short of CPU is far slower than it announces.
+/// Minimum timeout of a connection attempt, as a multiple of the period over which the node asks gateways to spread
+/// their reconnects. The factor is large because a node that is short of CPU needs far longer than that period.
 pub(crate) const ATTEMPT_SPREADS: u32 = 16;
 /// Minimum delay before retrying a node that has too many pending connections.
 pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
@@ -184,8 +187,8 @@ pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
 pub const SILENCE_TICK: Duration = Duration::from_millis(200);
 /// Maximum interval between liveness probes to a node that is slow to respond.
 pub const ASK_EVERY_MAX: Duration = Duration::from_millis(800);
-/// How long the node may stay silent while a packet is due before a second connection is tried, plus up to 50 % jitter.
-/// This is many times the usual round-trip time; for slower networks, see [`SILENCE_ROUND_TRIPS`].
+/// How long the gateway waits for an expected packet from the node before it tries a second connection, plus up to 50 %
+/// jitter. This is many times the usual round-trip time; for slower networks, see [`SILENCE_ROUND_TRIPS`].
 pub const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// The silence timeout in round trips, if that exceeds [`SILENCE_MAX`].
 pub const SILENCE_ROUND_TRIPS: u32 = 6;
@@ -217,17 +220,19 @@ pub(crate) const LOST_EVENTS_AT_ONCE: u64 = 256;
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// Delay before attaching again after the node has lost the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
-/// A device whose last message is older than this when an outage ends is not taken over until it is heard again: another gateway may have
-/// newer reports. Longer than a failover, so that a device which roams during one is not held up.
+/// If a device's last message is older than this when an outage ends, the gateway does not take the device over until a
+/// new message arrives: another gateway may have newer reports. Longer than a failover, so that a device which roams
+/// during a failover is not delayed.
 pub const OUTAGE_HEARING_AGE_MAX: Duration = Duration::from_secs(10);
 /// Initial delay before trying again to attach a device that another gateway serves or took over. The delay doubles
 /// each time.
 pub const CONTEST_PAUSE_MIN: Duration = Duration::from_secs(2);
-/// Maximum delay after losing a device. Two gateways that both hear a device then swap it six times an hour.
+/// Maximum backoff after losing a device to another gateway. Two gateways that both receive a device's messages then
+/// swap it six times an hour.
 pub const CONTEST_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
-/// Maximum delay between attempts to attach a device whose gateway may go offline. A receive-only device waits at most
-/// this long after the minute from which it can be taken over. For 1,000 waiting devices, this is 17 attempts per
-/// second.
+/// Maximum delay between attempts to attach a device that another gateway serves. The node allows a takeover once that
+/// gateway has been offline for a minute, so a receive-only device waits at most this much longer. For 1,000 waiting
+/// devices, this is 17 attempts per second.
 pub const ASK_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The backoff for a contested device resets once the device has been kept for this many times the last delay.
 pub const CONTEST_SETTLED_PAUSES: u32 = 4;
@@ -302,11 +307,11 @@ pub const CARRIED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub const HOLDER_BACK_LOOK: Duration = Duration::from_millis(50);
 /// How long a gateway that switches to a relay waits for the gateways that it relays to leave.
 pub const PASSENGERS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
-/// How long a gateway searches for a node before trying its neighbours. A failover takes less, and neighbours would
-/// find the new node no sooner.
-pub const NEIGHBOURS_ASKED_AFTER: Duration = Duration::from_secs(3);
-/// Maximum number of neighbours tried per round. A gateway that knows a possible relay starts after its usual
+/// How long a gateway tries to connect directly before it also tries its neighbours as relays. A failover takes less,
+/// and neighbours would find the new node no sooner. A gateway that knows of a possible relay waits only for its usual
 /// connection time.
+pub const NEIGHBOURS_ASKED_AFTER: Duration = Duration::from_secs(3);
+/// Maximum number of neighbours tried as relays per round.
 pub const NEIGHBOURS_ASKED_MAX: usize = 8;
 /// Number of neighbours tried concurrently.
 pub const NEIGHBOURS_AT_ONCE: usize = 4;
@@ -314,7 +319,7 @@ pub const NEIGHBOURS_AT_ONCE: usize = 4;
 pub const NEIGHBOURS_AGAIN_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay between rounds of trying neighbours. A neighbour that regains its connection is tried immediately.
 pub const NEIGHBOURS_AGAIN_MAX: Duration = Duration::from_secs(5);
-/// Timeout for forwarding a neighbour to this gateway's own relay. It is shorter than the neighbour's
+/// Timeout for forwarding a neighbour's session to the gateway that relays this one. It is shorter than the neighbour's
 /// [`NEIGHBOUR_TIMEOUT`].
 pub const PASSED_ON_WITHIN: Duration = Duration::from_millis(700);
 /// Initial delay between writes of `neighbours.json`. The delay doubles each time.
@@ -343,8 +348,8 @@ pub const HEARTBEATS_LEAD: Duration = Duration::from_millis(18);
 /// Relayed heartbeats that arrive within this time before the proxy's heartbeat are held for it. The margin allows for
 /// clock differences.
 pub const HEARTBEATS_GATHER: Duration = Duration::from_millis(20);
-/// Maximum bytes held back for the proxy's heartbeat. A heartbeat takes up to 130 bytes with TLS, so larger data
-/// includes a report.
+/// Maximum bytes from a relayed gateway that the proxy holds back until its own heartbeat. A heartbeat takes up to 130
+/// bytes with TLS, so anything larger includes a report, and is forwarded immediately.
 pub const WAITING_BYTES_MAX: usize = 160;
 /// Size of the read buffer for a relayed neighbour.
 pub const CARRIED_READ_BYTES: usize = 8 * 1024;
@@ -353,7 +358,8 @@ pub const CARRIED_READ_BYTES: usize = 8 * 1024;
 /// datagram.
 pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Minimum interval between readings of the wall clock, which dates the messages of a boot that never connects.
+/// Minimum interval between readings of the wall clock. The wall clock gives the times of messages from a machine boot
+/// in which the gateway never connects.
 pub const WALL_CLOCK_READ_EVERY: Duration = Duration::from_secs(1);
 /// Largest difference between two clocks that counts as agreement, in milliseconds. Covers the latency of a slow line.
 pub const CLOCK_TOLERANCE_MS: u64 = 2000;
@@ -361,7 +367,8 @@ pub const CLOCK_TOLERANCE_MS: u64 = 2000;
 pub const MACHINE_BOOTS_MAX: usize = 256;
 /// The earliest plausible time, the start of 2020, in milliseconds since 1970. A clock before it was never set.
 pub const PLAUSIBLE_TIME_MS_MIN: i64 = 1_577_836_800_000;
-/// How far a program's own time of measurement may be ahead, in milliseconds. Covers a device's drifting clock, but no wrong time zone.
+/// How far an application-supplied measurement time may be in the future, in milliseconds. Covers a device's drifting
+/// clock, but not a wrong time zone.
 pub const GIVEN_TIME_AHEAD_MS_MAX: i64 = 5 * 60 * 1000;
 /// Formerly the precision of a queued report's age. Unused: every message has its own time.
 #[doc(hidden)]

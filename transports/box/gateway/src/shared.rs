@@ -27,7 +27,7 @@ pub(crate) struct GatewayShared {
     /// The twin reads in progress. They have their own lock, because they are frequent and need nothing from `core`.
     pub(crate) readings: Mutex<PendingReads>,
     pub(crate) feature_requests: Mutex<FeatureRequests>,
-    /// A permit for each call in flight.
+    /// Limits the number of behaviour calls in flight.
     pub(crate) calls: tokio::sync::Semaphore,
     /// The devices' availability declarations. Lock order: before `core`, never after it.
     pub(crate) availability: Mutex<Tracker>,
@@ -118,7 +118,7 @@ impl GatewayShared {
         }
     }
 
-    /// Calls `ask` now and after each `room_wake`, until it returns a result.
+    /// Calls `ask` now and each time that `room_wake` is notified, until `ask` returns a result.
     pub(crate) async fn until<T, E>(
         &self,
         mut ask: impl FnMut(&mut GatewayCore, Duration) -> Option<Result<T, E>>,
@@ -144,7 +144,8 @@ impl GatewayShared {
         let mut core = self.core.lock();
         let result = step(&mut core, now);
         let mut wakes = std::mem::take(&mut core.wakes);
-        // Wake the writer only if it would sleep past a deadline. It picks up other writes at its next wake-up.
+        // Wake the writer only if it would sleep past a deadline. Writes that can wait are picked up at its next
+        // wake-up.
         wakes.writer &= core.writes.needs_wakeup(core.has_lazy_writes());
         let kept = core.chunks.take_fulfilled();
         drop(core);

@@ -47,7 +47,7 @@ pub(crate) enum AttachState {
     },
 }
 
-/// The action required by the node's answer.
+/// What the caller must do after the node has refused a stay's attach or message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StayOutcome {
     /// Retry when the attach is due.
@@ -75,7 +75,7 @@ pub(crate) struct DeviceStays {
     attached: Option<(Stay, AttachmentNo)>,
     /// The device's attachment state in this session.
     link: AttachState,
-    /// Whether the node has lost the attachment since it last accepted a message.
+    /// Whether the node has reported the attachment as unknown, and has accepted no message of the device since.
     forgotten: bool,
     contest: DeviceContention,
 }
@@ -117,8 +117,9 @@ impl DeviceStays {
         (stay, number)
     }
 
-    /// Returns whether the node is believed to accept this stay's alarms. It does while it remembers that the stay was
-    /// attached, even after another gateway has attached the device, and in a new session before any attach.
+    /// Returns whether the node is believed to accept this stay's alarms. The node accepts them for as long as it
+    /// remembers the stay's attachment: even after another gateway has attached the device, and in a new session before
+    /// any attach.
     pub(crate) fn accepts_alarms_of(&self, stay: Stay) -> bool {
         let was_attached = self.attached.is_some_and(|(attached, _)| attached == stay);
         self.link == AttachState::Attached(stay) || (was_attached && !self.forgotten)
@@ -131,8 +132,8 @@ impl DeviceStays {
         outcome
     }
 
-    /// Records that the device was heard. If another gateway serves it, a takeover starts as soon as the backoff from
-    /// losing the device has ended.
+    /// Records that a message from the device has arrived. If another gateway serves the device, a takeover starts as
+    /// soon as the backoff from losing the device has ended.
     pub(crate) fn heard(&mut self, now: Duration) {
         self.contest.heard(now);
         self.ask_soon(now);
@@ -155,8 +156,8 @@ impl DeviceStays {
         }
     }
 
-    /// Handles the notice that another gateway has the attachment `last`. Returns the stay that has thereby lost the
-    /// device, if any.
+    /// Handles the node's notice that another gateway now has the device, under the attachment number `last`. Returns
+    /// this gateway's stay that has thereby lost the device, if any.
     pub(crate) fn roamed(&mut self, last: AttachmentNo) -> Option<Stay> {
         match self.link {
             AttachState::Attached(stay) if last > self.saw => {
@@ -192,7 +193,8 @@ impl DeviceStays {
         }
     }
 
-    /// Returns whether a message was stamped after this stay and number. Returns `true` if that is no longer known.
+    /// Returns whether a later message than `number` of `stay` has been numbered. Returns `true` if that is no longer
+    /// known.
     pub(crate) fn stamped_after(&self, stay: Stay, number: Seq) -> bool {
         let attached = self.attached.map(|(attached, _)| attached);
         match self.current {
@@ -239,7 +241,8 @@ impl DeviceStays {
         match self.link {
             AttachState::Attaching(_) => None,
             AttachState::Attached(attached) if attached == stay => None,
-            // An older stay skips the backoff: its backlog does not disturb another gateway.
+            // A stay older than the current one skips the takeover backoff: sending its backlog does not disturb
+            // another gateway.
             AttachState::Idle | AttachState::Attached(_) if self.current() != Some(stay) => Some(Duration::ZERO),
             AttachState::Idle | AttachState::Attached(_) => Some(self.contest.yields_until()),
             AttachState::Waiting { until, .. } | AttachState::Conflict { until } | AttachState::Refused { until } => {
@@ -248,7 +251,7 @@ impl DeviceStays {
         }
     }
 
-    /// Should this stay be attached now?
+    /// Returns whether an attach request for this stay is due.
     pub(crate) fn wants_attach(&self, stay: Stay, now: Duration) -> bool {
         self.attach_at(stay).is_some_and(|at| at <= now)
     }
@@ -277,8 +280,8 @@ impl DeviceStays {
     pub(crate) fn attach_refused(&mut self, stay: Stay, refusal: &Refusal, now: Duration) -> StayOutcome {
         if let Refusal::Conflict { last } = refusal {
             if stay.boot != self.boot || self.attached.is_some_and(|(attached, _)| attached == stay) {
-                // The stay was attached before, or belongs to an earlier boot. It must not take the device over,
-                // whatever number it names.
+                // The stay was attached before, or belongs to an earlier boot, so its messages may be older than the
+                // other gateway's. It must not take the device over.
                 self.contest.learn(*last);
                 return self.abandon(stay, Refusal::Superseded);
             }

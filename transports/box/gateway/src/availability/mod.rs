@@ -37,8 +37,8 @@ impl Availability {
         }
     }
 
-    /// Declares nothing yet, but the device is offline unless another declaration follows within `lease`. Use this after a restart, for a
-    /// device that was polled before it.
+    /// Declares no state yet, but the device becomes offline unless another declaration follows within `lease`. Use
+    /// this after a gateway restart, for a device that was being polled before the restart.
     pub fn awaiting_poll(lease: Duration) -> Self {
         Self { declared: DeviceAvailability::default(), lease: Some(lease), lapse_cause: None }
     }
@@ -66,7 +66,8 @@ impl Availability {
         Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), ..Self::default() }
     }
 
-    /// The device reports to another twin from now on. Ends its offline alarm without a recovery; the site shows the new id.
+    /// The device reports to the twin `to` from now on. This ends the old twin's offline alarm without counting as a
+    /// recovery, and the site shows the new id.
     pub fn renamed(to: &TwinId) -> Self {
         Self {
             declared: DeviceAvailability::new(None, "", &format!("the device now reports as {to}")),
@@ -141,7 +142,7 @@ impl Gateway {
     }
 
     /// Applies `change` to the tracker; `change` returns whether there is something new to send. If the device is not
-    /// served yet, `attaches` selects between serving it and doing nothing.
+    /// served yet, the gateway starts serving it if `attaches` is set, and otherwise does nothing.
     fn change_declaration(
         &self,
         twin: &TwinId,

@@ -24,7 +24,7 @@ struct Change {
 
 #[derive(Debug, Default)]
 struct Device {
-    /// The application's latest declaration, and when its state began.
+    /// The application's latest declaration; `wanted_since` is when its state began.
     wanted: DeviceAvailability,
     wanted_since: Duration,
     lease_until: Option<Duration>,
@@ -124,7 +124,7 @@ impl Tracker {
         device.step(&mut self.last_number, now)
     }
 
-    /// A device's latest state, without damping.
+    /// Returns a device's latest declared state, without flap damping.
     pub(super) fn current(&mut self, twin: &TwinId, now: Duration) -> Availability {
         let Some(device) = self.devices.get_mut(twin) else { return Availability::default() };
         device.step(&mut self.last_number, now);
@@ -167,7 +167,8 @@ impl Tracker {
                         due.push((twin.clone(), declaration));
                     }
                 }
-                // Keep only the current state: the gateway that served the device reports its history.
+                // Drop all unsent changes but the latest. If another gateway serves the device, that gateway reports
+                // the earlier changes.
                 TwinLink::Conflict { .. } | TwinLink::NotRegistered => {
                     device.changes.drain(..device.changes.len().saturating_sub(1));
                 }

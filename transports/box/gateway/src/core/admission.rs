@@ -210,7 +210,7 @@ impl GatewayCore {
                 let message = key + u64::from(laid.place);
                 let Some(index) = self.by_id.get(&header.twin).copied() else { continue };
                 let lane = &mut self.twins[index as usize].lanes[lane_of(header.class)];
-                // A message that is in no lane is settled.
+                // A message that is in no send queue has left the outbox, so the new row omits it.
                 let Some(pending) = lane.position(message).and_then(|place| lane.get_mut(place)) else { continue };
                 pending.at = (row.len() + laid.body.start - laid.all.start) as u32;
                 row.extend_from_slice(&old[laid.all]);

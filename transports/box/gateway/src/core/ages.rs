@@ -20,7 +20,8 @@ use crate::limits::{
 use crate::outbox::format::{MachineBoot, MachineBootsRow, Measurement, MeasurementDetail, encode_record};
 use crate::outbox::lane::PendingMessage;
 
-/// The clocks that date messages, and the details of the few messages that have any.
+/// The clock data from which message ages are computed, and the measurement details of the few messages that have
+/// non-default ones.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAges {
     /// The machine's boots, oldest first. After [`Self::start`], the last is the current boot.
@@ -64,8 +65,8 @@ impl MessageAges {
         self.insert(key, measurement.detail);
     }
 
-    /// Starts a run. Drops the boots that are no longer needed to date messages or dead letters; `letters_from` is the
-    /// earliest run of a dead letter.
+    /// Starts a run of the gateway. Drops the machine boots that no message or dead letter refers to any more;
+    /// `letters_from` is the earliest run of a dead letter.
     pub(crate) fn start(&mut self, run: Boot, letters_from: Option<Boot>, clock: &dyn Clock) {
         let (id, uptime) = clock.boot_id().zip(clock.uptime()).unzip();
         let uptime_ms = uptime.map_or(0, millis);
@@ -80,7 +81,8 @@ impl MessageAges {
         }
         let earliest_run = self.earliest_run.into_iter().chain(letters_from).min().unwrap_or(run);
         let needed = self.boot_of(earliest_run).unwrap_or(0);
-        // Keep the latest boot that connected: it gives the last known time for the boots after it.
+        // Also keep the latest boot in which the gateway connected: its cluster time is a lower bound for the start of
+        // later boots.
         let kept = self.boots[..=needed].iter().rposition(|boot| boot.cluster_start.is_some()).unwrap_or(needed);
         self.boots.drain(..kept.max(self.boots.len().saturating_sub(MACHINE_BOOTS_MAX)));
         self.read_clock(clock, now);
@@ -114,7 +116,8 @@ impl MessageAges {
         }
     }
 
-    /// Records the node's time, which dates all messages of this boot.
+    /// Records the time that the node has sent. This maps the uptimes of all messages of this machine boot to cluster
+    /// time.
     pub(crate) fn set_cluster_time(&mut self, time: WallTime, now: Duration) {
         let start_ms = time.get().saturating_sub_unsigned(self.uptime_ms(now));
         let Some(boot) = self.boots.last_mut() else { return };
@@ -129,13 +132,13 @@ impl MessageAges {
         self.starts = place(&self.boots);
     }
 
-    /// Returns whether the offset to the cluster's clock is unsaved. The offset justifies its own commit, whereas other
-    /// changes wait for the next commit.
+    /// Returns whether the offset to the cluster's clock is unsaved. An unsaved offset triggers a commit, whereas other
+    /// changes to the boots wait for a commit that happens anyway.
     pub(crate) fn is_offset_unsaved(&self) -> bool {
         self.is_offset_unsaved
     }
 
-    /// Returns the row for the next commit, if it has changed.
+    /// Returns the encoded list of machine boots for the next commit, if the list has changed.
     pub(crate) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         self.is_offset_unsaved = false;
         std::mem::take(&mut self.is_unsaved).then(|| encode_record(&MachineBootsRow { boots: self.boots.clone() }))

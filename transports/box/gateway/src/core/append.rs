@@ -26,7 +26,8 @@ pub(crate) struct MessageDrafts {
     /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
     pub(crate) items: Vec<MessageDraft>,
-    /// Whether the messages are replayed dead letters, which do not count as hearing the device.
+    /// Whether the messages are replayed dead letters. A replay does not show that the device is in reach, so it causes
+    /// no takeover.
     pub(crate) replayed: bool,
 }
 
@@ -236,8 +237,9 @@ impl GatewayCore {
         }
     }
 
-    /// Marks the devices of refused drafts as heard. This matters when the outbox is full: the device's older messages
-    /// may be using the space while they wait for a takeover, which needs the device to be heard.
+    /// Records that the devices of `drafts` are in reach, although the outbox did not accept the messages. This
+    /// prevents a deadlock: a full outbox may consist of a device's messages that wait for a takeover, and the takeover
+    /// needs a recent message from the device.
     pub(super) fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
         if drafts.replayed {
             return;

@@ -170,10 +170,11 @@ impl GatewayCore {
         self.wakes.control = true;
     }
 
-    /// Queues the device's row for writing, if it has changed. The row is committed before the removals of messages
-    /// acked under this attachment, so after a crash the file has either a message of the attached stay or the
-    /// attachment number. For the same reason, no ack can cancel the write of one of the device's messages until this
-    /// row is durable.
+    /// Queues the device's row for writing, if it has changed.
+    ///
+    /// After a crash, the file must have either a message of the attached stay or the attachment number. So this row is
+    /// committed before the removals of messages acked under the attachment, and until it is durable, no ack cancels
+    /// the write of one of the device's messages.
     fn remember(&mut self, index: TwinIndex, before: &crate::outbox::format::TwinRow) {
         let twin = &mut self.twins[index as usize];
         let row = twin.row();

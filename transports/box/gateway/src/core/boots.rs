@@ -39,7 +39,8 @@ pub(super) fn place(boots: &[MachineBoot]) -> Vec<BootStart> {
     starts
 }
 
-/// Returns the last known time before each boot: the end of the latest boot that connected, plus the length of the boots in between.
+/// Returns a lower bound on each boot's start: the end of the latest earlier boot in which the gateway connected, plus
+/// the durations of the boots in between.
 fn earliest_starts(boots: &[MachineBoot]) -> Vec<i64> {
     let mut known_ms = i64::MIN;
     let earliest = |boot: &MachineBoot| {

@@ -17,7 +17,8 @@ pub(crate) enum CallStep {
     Done,
 }
 
-/// The calls of a device that have arrived. The node sends each from its caller's task, so concurrent calls can arrive in any order.
+/// The method call numbers received for one device, for duplicate detection. The node sends each call from its caller's
+/// task, so concurrent calls can arrive in any order.
 #[derive(Debug, Default)]
 pub(crate) struct SeenCalls {
     highest: u64,
@@ -26,7 +27,8 @@ pub(crate) struct SeenCalls {
 }
 
 impl SeenCalls {
-    /// Notes a call, and returns whether it is certainly new. A call that is 64 or more behind the highest counts as a repeat.
+    /// Records a call number, and returns whether it is certainly new. A number that is 64 or more below the highest
+    /// counts as a duplicate.
     fn admit(&mut self, call: CallNo) -> bool {
         let shifted = |bits: u64, by: u64| if by < u64::from(u64::BITS) { bits << by } else { 0 };
         if call.get() > self.highest {

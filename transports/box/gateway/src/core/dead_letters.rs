@@ -116,7 +116,7 @@ fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
     }
 }
 
-/// Returns a reason if a node of any release would refuse the message again.
+/// Returns a reason if the node would refuse the message again, even after an upgrade.
 fn permanent_refusal_reason(letter: &DeadLetter) -> Option<&'static str> {
     match letter.code.as_str() {
         "too-large" => Some("the message or the resulting document exceeds the size limit"),
@@ -177,8 +177,8 @@ impl GatewayCore {
         let of_stay = letter.class != Class::Event;
         let twin = self.twin(&letter.twin);
         if of_stay && twin.is_some_and(|twin| matches!(twin.stays.link(), AttachState::Conflict { .. })) {
-            // The message would wait for as long as the other gateway serves the device, and then pass as the device's
-            // current state.
+            // A replayed message would wait for as long as the other gateway serves the device. By then it would be
+            // stale, yet be taken for the device's current state.
             return Err(NotReplayed::Elsewhere { id, twin: twin_name() });
         }
         let serving = twin.is_some_and(|twin| twin.serving);

@@ -32,8 +32,9 @@ enum QuotaState {
 }
 
 impl DeviceState {
-    /// Returns whether the attach may be deferred: no message and no first `desired` is waiting for it, and the device
-    /// has no availability declaration, which counts only while the device is attached.
+    /// Returns whether the attach may be deferred. The device must have been attached before, have no queued state
+    /// message, and have received its `desired`. It must also have no availability declaration, because the node
+    /// accepts one only while the device is attached.
     pub(super) fn may_defer_attach(&self) -> bool {
         self.stays.link() == AttachState::Idle
             && self.wanted_stay().is_some_and(|stay| self.stays.accepts_alarms_of(stay) && !self.must_wait(stay))
@@ -44,7 +45,8 @@ impl DeviceState {
 }
 
 impl GatewayCore {
-    /// Decides at the start of a session whether a device's attach waits.
+    /// At the start of a session, defers the device's attach if the device is idle and not monitored, and the node
+    /// grants quotas.
     pub(super) fn defer_if_idle(&mut self, index: TwinIndex) {
         let twin = &mut self.twins[index as usize];
         twin.attach_deferred =

@@ -22,7 +22,7 @@ use crate::outbox::dictionary::DictionaryLengthNeeded;
 use crate::outbox::format::Class;
 use crate::outbox::lane::PendingMessage;
 
-/// The name of the alarm, of severity `info`, which says that readings of a monitored device are being merged.
+/// The name of the alarm that a monitored device gets when its readings are being merged. Its severity is `info`.
 pub const MERGED_ALARM: &str = "readings-merged";
 
 /// Whether a monitored device has lost readings since the last session began.
@@ -32,7 +32,7 @@ pub(crate) enum ReadingsGap {
     Announced,
 }
 
-/// A report merged with those before it.
+/// The result of merging a report with the unsent reports before it.
 pub(super) struct CoalescedReport {
     pub(super) first: Seq,
     pub(super) body: Vec<u8>,
@@ -40,7 +40,7 @@ pub(super) struct CoalescedReport {
 }
 
 impl GatewayCore {
-    /// Sets whether a device's reports are merged only after those of others.
+    /// Sets whether a device is monitored. Merging of a monitored device's reports starts later than for other devices.
     pub(crate) fn set_monitored(&mut self, id: &TwinId, is_monitored: bool) -> Result<(), AppendError> {
         if !is_monitored {
             self.monitored.remove(id);
@@ -53,7 +53,7 @@ impl GatewayCore {
         Ok(())
     }
 
-    /// Should the unsent reports of this device be merged?
+    /// Returns whether this device's unsent reports should be merged now.
     pub(super) fn merges_reports_of(&self, index: TwinIndex) -> bool {
         self.should_merge()
             && (!self.monitored.contains_key(&self.twins[index as usize].id)
@@ -64,8 +64,8 @@ impl GatewayCore {
     /// Merges a report with the unsent reports directly before it. The merged message covers all of their sequence
     /// numbers, so that recovery after a crash can tell which messages it replaces.
     ///
-    /// **Invariant:** only reports of the same origin are merged, so a second-hand value never counts as the device's
-    /// own.
+    /// **Invariant:** only reports of the same origin are merged, so a value from another source, such as a retained
+    /// message, never counts as the device's own reading.
     pub(super) fn coalesced(
         &mut self,
         index: TwinIndex,
@@ -119,7 +119,7 @@ impl GatewayCore {
             let raised_at = self.ages.time(now);
             let alarm = Alarm { name: MERGED_ALARM.to_owned(), severity: Severity::Info, raised_at, payload };
             let drafts = MessageDrafts::one(id.clone(), &Body::Alarm(Some(Box::new(alarm))), &self.dictionary);
-            // A refused alarm is retried at the next merge.
+            // If the outbox does not accept the alarm, it is retried at the next merge.
             if self.append(drafts, now).is_ok() {
                 self.monitored.insert(id, ReadingsGap::Announced);
             }

@@ -278,8 +278,9 @@ impl GatewayCore {
         core
     }
 
-    /// Loads a chunk from the file. Skips the messages that the chunk's note or their device's row marks as settled,
-    /// and drops earlier messages whose numbers a loaded message covers, because they were merged into it.
+    /// Loads a chunk (a row of messages) from the file. Skips messages that are recorded as settled, in the chunk's
+    /// note or in their device's row. If a loaded message covers the sequence numbers of earlier messages, they were
+    /// merged into it, and are dropped.
     fn load(&mut self, opened: OpenedChunk) {
         let OpenedChunk { key: chunk_key, row_bytes, note, messages } = opened;
         let chunk = self.chunks.load(chunk_key, row_bytes, note.clone());
@@ -307,7 +308,7 @@ impl GatewayCore {
                 last: Seq::new(header.first.get() + header.more),
                 uptime_ms: header.uptime_ms,
                 batch: 0,
-                // It may have been sent before the restart.
+                // The message may have been sent before the restart.
                 sent: true,
                 hold: 0,
                 appended_ms: 0,
@@ -385,7 +386,8 @@ impl GatewayCore {
         self.writes.has_lazy() || self.chunks.is_stale() || self.ages.is_offset_unsaved()
     }
 
-    /// Takes the writes for the writer's next commit. With `notes`, also includes the non-urgent notes.
+    /// Takes the writes for the writer's next commit. With `notes`, also includes the non-urgent notes, which record
+    /// the settled messages of a chunk.
     pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> OutboxWriteBatch {
         let upto = self.writes.upto(extent);
         // The open row keeps growing in the queue, so seal it only if this commit includes it.
@@ -394,7 +396,7 @@ impl GatewayCore {
         }
         let mut writes = self.writes.take(upto);
         writes.extend(self.chunks.notes(notes, upto));
-        // **Invariant:** a machine boot is written no later than its first message.
+        // **Invariant:** the record of a machine boot is written no later than that boot's first message.
         if (!writes.is_empty() || (notes && self.ages.is_offset_unsaved()))
             && let Some(row) = self.ages.take_unsaved()
         {

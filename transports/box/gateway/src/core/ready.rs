@@ -19,7 +19,7 @@ enum SendReadiness {
     At(Duration),
     /// The message waits for the disk.
     Held,
-    /// There is no message, or it waits for another event that re-evaluates the device.
+    /// There is no message, or it is blocked until something else, such as an attach, re-evaluates the device.
     No,
 }
 

@@ -1,5 +1,5 @@
-//! Handling of messages that the node refused. Such a message is either sent again later, or becomes a dead letter and its numbers are
-//! declared lost; it never blocks another device.
+//! Handles messages that the node refused. A refused message is either retried later, or becomes a dead letter and its
+//! sequence numbers are declared lost. It never blocks another device.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,8 @@ impl GatewayCore {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::State)];
                 let lost_already = lane.next_unsent().is_some_and(|pending| pending.placeholder.is_some());
                 if lost_already {
-                    // Even the placeholder was refused, so the stay cannot continue.
+                    // The node refused even the placeholder that declares the message lost, so the stay cannot
+                    // continue.
                     self.settle_stay(message.twin, StayOutcome::Abandon(stay, refusal), now);
                 } else {
                     self.lose(message, &refusal);
@@ -98,7 +99,8 @@ impl GatewayCore {
             refusal => {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::Alarm)];
                 if lane.next_unsent().is_some_and(|pending| pending.placeholder.is_some()) {
-                    // Even the placeholder was refused.
+                    // The node refused even the placeholder that declares the alarm lost, so give up the stay's
+                    // remaining alarms.
                     self.dead_letter_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
                 } else {
                     self.lose(message, &refusal);
@@ -116,8 +118,8 @@ impl GatewayCore {
                 twin.not_before[lane_of(Class::Event)] = now + UNREGISTERED_RETRY;
             }
             Refusal::NotAttached | Refusal::Conflict { .. } => {
-                // The twin may have forgotten this gateway, so it cannot tell whether the event is a duplicate.
-                // Attaching a new stay gives the twin a new starting point for counting.
+                // The twin may have dropped its record of this gateway's event numbers, so it cannot tell whether the
+                // event is a duplicate. Attaching a new stay gives the twin a new starting point for those numbers.
                 let boot = self.boot;
                 let twin = self.twin_mut(message.twin);
                 twin.serving = true;
@@ -144,9 +146,9 @@ impl GatewayCore {
             tracing::debug!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway");
         }
         self.dead_letter_where(index, Class::State, &refusal, |_, pending| pending.stay == stay);
-        // A stay that was once attached can still deliver its alarms. If it never was, the node has accepted none of
-        // them. Alarms of an earlier boot remain valid even if another gateway now serves the device, so they are
-        // replayed in the current stay.
+        // A stay that was once attached can still deliver its alarms. Otherwise the node has accepted none of them, and
+        // they become dead letters. Alarms of an earlier boot remain valid even if another gateway now serves the
+        // device, so they are replayed in the current stay.
         if !self.twins[index as usize].stays.accepts_alarms_of(stay) {
             let before = DeadLetterId(self.dead.ever());
             self.dead_letter_where(index, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
@@ -248,7 +250,8 @@ impl GatewayCore {
     ) {
         let boot = self.boot;
         let gone = self.twin_mut(index).lanes[lane_of(class)].drain_where(|pending| meant(boot, pending));
-        // Dead letters that later ones would immediately evict are only counted, which avoids reading and writing them.
+        // If there are more messages than the dead letter store holds, the oldest would be evicted immediately. Only
+        // count those, which avoids reading and writing them.
         let mut bytes = 0;
         let fits = |pending: &&PendingMessage| {
             let has_room = bytes <= DEAD_LETTERS_BYTES_MAX;
@@ -311,7 +314,7 @@ impl GatewayCore {
             self.chunks.seal(&mut self.writes);
         }
         let encoded = self.chunks.slice(pending.chunk, pending.at, pending.body_bytes).or_else(|| {
-            // Rare, so a read under the lock does no harm.
+            // Reading the file under the core's lock is acceptable here, because it is rare.
             let filed = (self.chunks.key(pending.chunk)?, pending.key);
             crate::outbox::file::read_bodies(self.db.as_ref()?, &[filed]).ok()?.into_iter().next().flatten()
         })?;

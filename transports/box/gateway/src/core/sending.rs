@@ -106,7 +106,8 @@ impl GatewayCore {
         }
         let mut left = self.credit[lane].left().unwrap_or(u64::MAX);
         if left >= CREDIT_WINDOW_BYTES_MIN {
-            // A smaller grant only probes whether the node has capacity again.
+            // Only a grant of a normal window ends the credit shortage. A smaller grant just probes whether the node
+            // has capacity again.
             self.uncredited_since[lane] = None;
         }
         let batch = self.next_batch[lane];
@@ -322,9 +323,10 @@ impl GatewayCore {
         self.raise_fence(message.twin, gone.stay);
     }
 
-    /// If the last message of an older stay or boot has left the outbox, holds back newer messages until that fact is
-    /// durable (see [`crate::core::twin::DeviceState::fence`]). The fact is stored in the device's row, because the
-    /// messages' rows may remain for other devices' messages.
+    /// Handles the removal of a message of the stay `gone`. If it was the last message of an older stay or boot, marks
+    /// that stay or boot as settled in the device's row, and holds back newer messages until the row is durable (see
+    /// [`crate::core::twin::DeviceState::fence`]). The mark is needed because the old messages' rows may stay in the
+    /// file for other devices' messages.
     pub(crate) fn raise_fence(&mut self, index: TwinIndex, gone: Stay) {
         let boot = self.boot;
         let twin = self.twin_mut(index);
@@ -400,7 +402,7 @@ impl GatewayCore {
             twin.queued = [false; LANES];
             twin.attach_queued = false;
             twin.desired.confirming = false;
-            // The retry delay came from that session's node. The next node may have capacity.
+            // Clear the retry delay: it came from the old session's node, and the next node may have capacity.
             twin.not_before = [Duration::ZERO; LANES];
             twin.stays.disconnected();
             for lane in &mut twin.lanes {

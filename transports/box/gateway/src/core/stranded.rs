@@ -1,4 +1,5 @@
-//! The reports of devices that left the site while the gateway still held them.
+//! Stranded reports: reports that were still in the outbox when their device's twin was deleted or moved to another
+//! site.
 
 use std::collections::BTreeSet;
 

@@ -49,7 +49,7 @@ pub(crate) struct DeviceState {
     done_events: Boot,
     pub(crate) desired: DesiredCopy,
     pub(crate) calls: SeenCalls,
-    /// Whether the device is in each class's heap of ready twins.
+    /// For each class, whether the device is in the queue of devices that have a message ready to send.
     pub(crate) queued: [bool; LANES],
     /// Whether the device is in the queue of attaches.
     pub(crate) attach_queued: bool,
@@ -63,7 +63,7 @@ pub(crate) struct DeviceState {
     pub(crate) timer: Option<Duration>,
     /// Why the device is waiting for the node, if it is.
     pub(crate) wait: Option<Box<DeviceWait>>,
-    /// A detach to send once everything is drained.
+    /// The stay to detach once all of the device's queued messages have left the outbox.
     pub(crate) detaching: Option<Stay>,
     /// The codes of the stay refusals that have been logged.
     logged_refusals: Vec<&'static str>,

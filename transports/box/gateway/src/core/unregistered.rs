@@ -94,8 +94,8 @@ impl DeviceState {
         !self.serving && self.lanes.iter().filter_map(|lane| lane.iter().next_back()).all(|last| last.key < next_key)
     }
 
-    /// Returns whether the device's sequence numbers can safely restart: the node has accepted nothing from it, and
-    /// nothing is in flight.
+    /// Returns whether the device can be removed from the table, which restarts its sequence numbers. That is safe if
+    /// the node has accepted nothing from the device, and nothing is in flight.
     fn can_be_forgotten(&self) -> bool {
         !self.is_confirmed()
             && !matches!(self.stays.link(), AttachState::Attaching(_))
@@ -139,8 +139,8 @@ impl GatewayCore {
         }
     }
 
-    /// Refuses the drafts if they all belong to refused devices and exceed the budget. If any draft belongs to another
-    /// device, all are accepted.
+    /// Returns the node's refusal if all of the new messages belong to refused devices, and would exceed those devices'
+    /// share of the outbox. If any message belongs to another device, all are admitted.
     pub(crate) fn admit_refused(&mut self, drafts: &mut MessageDrafts, now: Duration) -> Result<(), Refusal> {
         if self.refused.count == 0 || self.refused.bytes + drafts.weight() <= self.refused_bytes_max() {
             return Ok(());
@@ -157,7 +157,7 @@ impl GatewayCore {
         Err(refusal)
     }
 
-    /// Counts new messages against the budget, if their devices are refused.
+    /// Counts new messages of refused devices against those devices' share of the outbox.
     pub(super) fn charge_refused(&mut self, stamped: &[MessageStamp], now: Duration) {
         if self.refused.count == 0 {
             return;
@@ -176,13 +176,14 @@ impl GatewayCore {
         }
     }
 
-    /// Returns the cap for these drafts. Offline, a mistyped id looks like a new device, so unconfirmed devices with a
-    /// backlog must leave a share of the outbox to other devices.
+    /// Returns the outbox size limit for these drafts. While offline, a mistyped id looks like a new device. So the
+    /// limit is lower for devices that have a backlog and that the node has never accepted, which leaves a share of the
+    /// outbox to other devices.
     pub(super) fn cap_for(&self, drafts: &MessageDrafts, size_bytes: u64, cap_bytes: u64) -> u64 {
         let reduced = cap_bytes - self.refused_bytes_max();
         let is_suspect = |draft: &MessageDraft| {
             let twin = draft.index().map(|index| &self.twins[index as usize]);
-            // A rule or a series reads a monitored device, so the cluster knows it.
+            // A monitored device is exempt: a rule or a series reads it, so its twin exists.
             twin.is_some_and(|twin| twin.has_unconfirmed_backlog() && !self.monitored.contains_key(&twin.id))
         };
         let is_reduced =
@@ -190,7 +191,8 @@ impl GatewayCore {
         if is_reduced { reduced } else { cap_bytes }
     }
 
-    /// Returns whether the table has room for new devices, after forgetting refused ones if necessary. The devices of `drafts` are kept.
+    /// Returns whether the device table has capacity for `devices` new devices, after evicting refused or unused
+    /// devices if necessary. The devices of `drafts` are not evicted.
     pub(super) fn make_room(&mut self, devices: usize, drafts: &[MessageDraft]) -> bool {
         for index in 0..self.twins.len() as TwinIndex {
             if self.by_id.len() + devices <= TWINS_MAX {
@@ -211,7 +213,7 @@ impl GatewayCore {
         self.by_id.len() + devices <= TWINS_MAX
     }
 
-    /// Brings a device within the budget, if it is refused.
+    /// If the node refuses the device, trims its backlog to fit the refused devices' share of the outbox.
     pub(super) fn enforce_budget(&mut self, index: TwinIndex, now: Duration) {
         if let Some(why) = self.take_refusal(index) {
             self.apply_budget(index, why, now);

@@ -33,7 +33,8 @@ impl GatewayCore {
         let allowed = self.flash.allows(reserve);
         let unwritten = full || !allowed;
         if unwritten && !self.unwritten {
-            // Earlier messages may need their write, so later messages must not share a row with them.
+            // Start a new row: earlier messages may need a write, and a row is skipped only if all of its messages are
+            // acked.
             self.chunks.seal(&mut self.writes);
         }
         self.unwritten = unwritten;
@@ -58,7 +59,7 @@ impl GatewayCore {
         })
     }
 
-    /// Do these messages need only an ack, and no write to the outbox?
+    /// Returns whether an ack alone would make these messages durable, without a write to the outbox.
     fn can_skip_write(&self, drafts: &MessageDrafts, size_bytes: u64) -> bool {
         self.session.is_some()
             && self.rules.send_before_durable

@@ -122,7 +122,7 @@ impl GatewayCore {
         for RoamedTwin { twin, last, gateway } in items {
             let Some(index) = self.by_id.get(&twin).copied() else { continue };
             let twin = self.twin_mut(index);
-            // Attach a deferred device now, so that the response tells it that it has been lost.
+            // Stop deferring the device's attach: only the attach response tells the stay that it has lost the device.
             twin.attach_deferred = false;
             if let Some(stay) = twin.stays.roamed(last) {
                 tracing::debug!(twin = %twin.id, %gateway, "another gateway took over the device");

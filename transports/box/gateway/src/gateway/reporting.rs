@@ -88,8 +88,9 @@ impl Gateway {
         self.shared.core.lock().ages.time(self.shared.clock.monotonic())
     }
 
-    /// Sets whether every reading of a device matters, as for a rule or a series. In a nearly full outbox, the reports of monitored devices
-    /// are merged last, and the device then gets the alarm [`MERGED_ALARM`](crate::MERGED_ALARM). The setting is not stored.
+    /// Sets whether a device is monitored, meaning that every reading matters, as for a rule or a series. In a nearly
+    /// full outbox, the reports of monitored devices are merged last, and the device then gets the alarm
+    /// [`MERGED_ALARM`](crate::MERGED_ALARM). The setting does not survive a restart.
     pub fn set_monitored(&self, twin: &TwinId, is_monitored: bool) -> Result<(), ReportError> {
         if is_monitored {
             self.shared.with(|core, now| core.bring_forward(twin, now));
@@ -240,8 +241,8 @@ impl Gateway {
             });
             match taken.await {
                 Ok(appended) => break appended,
-                // The budget refills with time, which wakes no task, so use a timer. Also retry on `room_wake`, since
-                // an ack may make the write unnecessary.
+                // The flash budget refills with time, which wakes no task, so use a timer. Also retry on `room_wake`,
+                // since an ack may make the write unnecessary.
                 Err(ReportError::Append(AppendError::FlashBudget { retry_after_ms, .. })) if wait_at_cap => {
                     let until =
                         tokio::time::Instant::now() + Duration::from_millis(retry_after_ms).min(RETRY_AFTER_MAX);

@@ -47,8 +47,8 @@ impl NeighbourConnection {
 
     /// Returns the stream to the node, after the neighbour has accepted a `carry` request.
     pub(super) fn into_stream(self) -> std::io::Result<TcpStream> {
-        // No buffered data is lost: the neighbour now sends only what the node sends, and the node waits for this
-        // gateway to speak first.
+        // Dropping the reader's buffer loses no data: the neighbour now forwards only the node's bytes, and the node
+        // sends nothing before this gateway starts the TLS handshake.
         self.reader.into_inner().reunite(self.writer.into_inner()).map_err(std::io::Error::other)
     }
 }
@@ -61,7 +61,7 @@ where
     Ok(timeout(NEIGHBOUR_TIMEOUT, asked).await.map_err(late)??)
 }
 
-/// Returns whether this gateway responds at its known address.
+/// Returns whether the neighbour `gateway` responds at its known address.
 pub(super) async fn reaches(lan: &Neighbourhood, gateway: &GatewayName) -> bool {
     let Some(address) = lan.look(|state| state.address_of(gateway).map(ToOwned::to_owned)) else { return false };
     let asked = async { NeighbourConnection::connect(&address).await?.ask(lan.question()).await };

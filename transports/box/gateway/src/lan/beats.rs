@@ -21,8 +21,8 @@ use crate::limits::{CARRIED_READ_BYTES, HEARTBEAT_INTERVALS, HEARTBEATS_GATHER, 
 /// known.
 fn next_beat(at: Instant, every: Duration, holders: Option<Instant>) -> Instant {
     let Some(mut next) = holders.and_then(|holders| holders.checked_sub(HEARTBEATS_LEAD)) else { return at + every };
-    // The proxy's time is not known to the millisecond. The margin keeps that error from causing a second heartbeat
-    // straight away.
+    // The time of the proxy's heartbeat is only approximate. Skip a tenth of the interval, so that the error does not
+    // cause a second heartbeat immediately after the one at `at`.
     let from = at + every / 10;
     while next <= from {
         next += every;
@@ -50,7 +50,8 @@ impl Neighbourhood {
             let is_in_doubt = timeout_at(next, changes.wait_for(|state| !state.is_proxy_route_healthy())).await.is_ok();
             if is_in_doubt { Instant::now() } else { next }
         } else {
-            // Relayed gateways align with this time, so it must not drift.
+            // Schedule from `at`, not from now: relayed gateways align their heartbeats with this time, so it must not
+            // drift.
             let next = (at + every).max(Instant::now());
             *self.beats_at.lock() = next;
             sleep_until(next).await;

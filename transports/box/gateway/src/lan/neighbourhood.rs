@@ -237,7 +237,8 @@ impl Neighbourhood {
             if through.is_some_and(is_holder) {
                 state.relay_failing_since = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
-                // The node stopped responding through the proxy, but responds over another route.
+                // The session is leaving the proxy for another route, although the uplink rules do not call for a
+                // direct link. So the node was unreachable through the proxy.
                 state.relay_failing_since.get_or_insert(now);
             }
             if state.session.is_none() {

@@ -133,8 +133,8 @@ fn alternative_route(shared: &GatewayShared, lan: &Neighbourhood, present: &Fres
         }
         WantedRoute::Through(holder) => {
             let through = present.through.as_ref().filter(|through| through.name == holder.name);
-            // If the proxy's session has moved to a newer link, the link that relays this session is about to end. An
-            // `on_link` above `holder_link` is a newer link that polling has not seen yet.
+            // If the proxy's own session has moved to a newer link, the link that relays this session is about to end.
+            // `on_link` can exceed `holder_link` if this session is on a new link that polling has not seen yet.
             let is_on_link =
                 through.is_some_and(|through| !through.is_passed_on && through.on_link >= state.holder_link);
             (!is_on_link).then(|| AlternativeRoute::Through(holder.clone()))

@@ -28,8 +28,8 @@ pub(super) enum RelayFailure {
     NodeSilent,
 }
 
-/// Tries neighbours in rounds until one of them relays this gateway, and returns the link. `credentials` supplies the
-/// credentials.
+/// Tries neighbours in rounds until one of them relays this gateway, and returns the link. `credentials` is called for
+/// each round, so that renewed credentials are used.
 pub(crate) async fn connect_via_any(lan: &Neighbourhood, credentials: impl Fn() -> Arc<Credentials>) -> FreshLink {
     let mut changes = lan.watch();
     loop {

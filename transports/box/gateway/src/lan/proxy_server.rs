@@ -20,7 +20,7 @@ use crate::limits::{FAREWELL_TIMEOUT, PASSED_ON_WITHIN};
 pub(super) enum RelaySlot {
     /// A slot on this gateway's own link.
     Own(ProxyUplinkPermit),
-    /// A connection to this gateway's own relay, which has accepted the neighbour.
+    /// A connection to the gateway that relays this one, which has agreed to relay the neighbour too.
     Next(TcpStream),
 }
 
@@ -28,7 +28,7 @@ pub(super) enum RelaySlot {
 pub(super) enum RelayRefusal {
     /// This gateway relays as many neighbours as it can.
     Full,
-    /// This gateway's own relay did not accept the neighbour.
+    /// The gateway that relays this one did not agree to relay the neighbour too.
     NotPassedOn,
 }
 
@@ -45,7 +45,7 @@ impl RelayPath {
     }
 }
 
-/// Asks this gateway's own relay to relay a neighbour. Returns `None` if it declines.
+/// Asks `through`, the gateway that relays this one, to relay a neighbour too. Returns `None` if it declines.
 async fn pass_on(lan: &Neighbourhood, through: &ProxyGateway) -> Result<Option<TcpStream>, FrameError> {
     let mut next = NeighbourConnection::connect(&through.address.to_string()).await?;
     let question = NeighbourAsked { carry: true, is_passed_on: true, ..lan.question() };

@@ -16,7 +16,8 @@ pub(super) struct NeighbourPolling {
     pause: Duration,
     /// The number of neighbours tried in the current pass over the list.
     asked: usize,
-    /// The value of [`LanState::relay_recoveries`](super::state::LanState::openings) at the start of the last round.
+    /// The value of [`LanState::relay_recoveries`](super::state::LanState::relay_recoveries) at the start of the last
+    /// round.
     pub(super) relay_recoveries: u64,
 }
 

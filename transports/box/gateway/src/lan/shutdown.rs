@@ -26,7 +26,8 @@ impl Neighbourhood {
         }
         let mut changes = self.watch();
         let left = async {
-            // The other gateways learn of the next proxy from the node at the same time as this one.
+            // Wait until the node announces the next proxy. The relayed gateways get that announcement at the same
+            // time, and then switch routes.
             drop(changes.wait_for(|state| state.has_stopped_relaying() || state.carrier().is_none()).await);
             self.until_none_relayed().await;
         };

@@ -55,7 +55,8 @@ pub(super) struct LanState {
     /// epoch.
     pub(super) released: Option<u64>,
     pub(super) begun_at: Duration,
-    /// Number of claims made to end this epoch, and the time of the last one.
+    /// The number of times that this gateway has claimed the uplink in the current epoch, and the time of the last
+    /// claim.
     pub(super) claimed: Option<(u32, Duration)>,
     /// The neighbours known from earlier runs and from other gateways.
     pub(super) kept: StoredNeighbours,

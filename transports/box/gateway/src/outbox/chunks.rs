@@ -40,9 +40,9 @@ pub(crate) struct OutboxChunk {
     first_write: u64,
     /// The promise that the row becomes durable.
     promise: Arc<DurabilityPromise>,
-    /// Whether a message left the chunk other than by its own ack, or by an ack whose attachment is not durable yet.
-    /// Only the chunk's commit may then fulfil the promise, because that message's outcome is written in that commit or
-    /// before it.
+    /// Whether a message of the chunk was merged, became a dead letter, or was acked before its device's attachment was
+    /// durable. If so, acks cannot fulfil the promise; only the chunk's commit can, because that message's outcome is
+    /// written in that commit or before it.
     unsettled: bool,
     /// The chunk's position in creation order, which gives its age in rows.
     born: u64,
@@ -340,7 +340,7 @@ impl OutboxChunks {
         }
     }
 
-    /// Is the chunk still open?
+    /// Returns whether this is the open chunk, to which new messages are appended.
     pub(crate) fn is_open(&self, index: ChunkIndex) -> bool {
         self.open.as_ref().is_some_and(|open| open.index == index)
     }
@@ -424,8 +424,8 @@ impl OutboxChunks {
         self.garbage_bytes -= u64::from(chunk.row_bytes - chunk.live_bytes);
         self.file_bytes -= u64::from(chunk.row_bytes);
         self.memory_bytes -= chunk.bytes.map_or(0, |bytes| bytes.len() as u64);
-        // **Invariant:** the promise is fulfilled early only if the node acked each message itself, under a durable
-        // attachment.
+        // **Invariant:** the promise is fulfilled without a commit only if every message was acked, under an attachment
+        // that is durable.
         let settled = !chunk.unsettled;
         if settled {
             self.kept.push(chunk.promise);
@@ -491,7 +491,8 @@ impl OutboxChunks {
         self.get(index)?.bytes.clone()
     }
 
-    /// Replaces a chunk's row with its compacted version. The note remains valid, because messages keep their places.
+    /// Replaces a chunk's row with its compacted version. The note remains valid, because each message keeps its index
+    /// in the chunk.
     pub(crate) fn rewritten(&mut self, index: ChunkIndex, row: Vec<u8>, writes: &mut WriteQueue) {
         let row = Bytes::from(row);
         let Some(chunk) = self.get_mut(index) else { return };
@@ -509,7 +510,7 @@ impl OutboxChunks {
     }
 }
 
-/// Returns the refusal code of the message at `place`, if the note declares its numbers lost.
+/// Returns the refusal code of the message with the index `place`, if the note declares its sequence numbers lost.
 pub(crate) fn lost_code(note: Option<&MessageOutcomesRow>, place: u32) -> Option<Arc<str>> {
     note?.lost.iter().find(|(lost, _)| *lost == place).map(|(_, code)| code.as_str().into())
 }

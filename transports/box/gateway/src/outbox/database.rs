@@ -36,7 +36,8 @@ impl Deref for OutboxDatabase {
 
 impl Drop for OutboxDatabase {
     fn drop(&mut self) {
-        // All commits are already synced. Discard the writes that redb makes as it closes, after this.
+        // All commits are already synced. Discard the writes that redb makes when `db` is dropped, just after this
+        // function.
         self.file.hold_back();
     }
 }

@@ -68,7 +68,7 @@ pub(crate) fn encode_letter(letter: &DeadLetter, measurement: Measurement) -> Ve
     [encode_record(letter), encode_record(&measurement)].concat()
 }
 
-/// Decodes a dead letter's row. In format 3 it ends after the letter.
+/// Decodes a dead letter's row. A row of outbox format 3 has no measurement, and gets the default one.
 pub(crate) fn decode_letter(mut row: &[u8]) -> Result<(DeadLetter, Measurement), rmp_serde::decode::Error> {
     let letter = DeadLetter::deserialize(&mut rmp_serde::Deserializer::new(&mut row))?;
     let measurement = if row.is_empty() { Measurement::default() } else { rmp_serde::from_slice(row)? };
@@ -156,14 +156,15 @@ impl DeadLetters {
         self.place(id).map(|place| &self.letters[place].2)
     }
 
-    /// The time and the origin of a letter's message, with the run in which that time was read.
+    /// Returns the time and the origin of a dead letter's message. `detail.run` is set to the gateway run that
+    /// timestamped the message.
     pub(crate) fn measurement(&self, id: DeadLetterId) -> Option<Measurement> {
         let (_, _, letter, mut measurement) = self.letters[self.place(id)?].clone();
         measurement.detail.run.get_or_insert(letter.stay.boot);
         Some(measurement)
     }
 
-    /// The earliest run in which the time of a letter was read.
+    /// The earliest gateway run that timestamped the message of a stored dead letter.
     pub(crate) fn earliest_run(&self) -> Option<Boot> {
         self.letters.iter().map(|(_, _, letter, measurement)| measurement.detail.run.unwrap_or(letter.stay.boot)).min()
     }

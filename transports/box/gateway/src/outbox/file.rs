@@ -241,7 +241,7 @@ pub(crate) type StoredMessageKey = (u64, u64);
 
 /// Reads message bodies from the latest commit. An entry is `None` if the message is missing or unreadable.
 ///
-/// Messages are found by their place in the chunk, not by byte offset, because the row may have been compacted since.
+/// Messages are found by their index in the chunk, not by byte offset, because the row may have been compacted since.
 pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<Vec<Option<Bytes>>, redb::Error> {
     let txn = db.begin_read()?;
     let table = txn.open_table(CHUNKS)?;
@@ -403,7 +403,8 @@ mod tests {
         }
     }
 
-    /// The file is as a killed node leaves it. redb repairs such a file on opening, even if it is not an outbox.
+    /// Uses a redb file that was not closed cleanly, as after a kill. redb repairs the file on opening, even if it is
+    /// not an outbox.
     #[test]
     fn foreign_file_that_needs_repair_is_left_unchanged() {
         const OTHER: redb::TableDefinition<'_, &str, u64> = redb::TableDefinition::new("other");

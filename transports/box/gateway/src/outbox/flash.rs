@@ -5,10 +5,11 @@
 //! mandatory: removals of acked messages, dead letters, device rows, and messages already accepted. So the balance can
 //! become negative, and must recover before new messages are accepted.
 //!
-//! **A restart does not raise the balance.** The file stores a lower bound: the balance minus one step. That value is
-//! added to a commit that happens anyway, and written again once the step is used up. So a crash loses up to one step.
-//! It can gain only what the commits since then, usually one, wrote beyond the step. The budget does not refill while
-//! the gateway is off, because no clock measures that time.
+//! **A restart does not raise the balance.** The file stores a lower bound: the balance minus one step, which is the
+//! daily budget divided by `FLASH_STEP_PART`. That value is added to a commit that happens anyway, and written again
+//! once the step is used up. So a crash lowers the balance by up to one step. A crash can raise it only by the bytes
+//! that the latest commits, usually just one, wrote beyond the step. The budget does not refill while the gateway is
+//! off, because no clock measures that time.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub(crate) struct FlashWriteBudget {
 }
 
 impl FlashWriteBudget {
-    /// Builds the budget from what the file records, which may be nothing yet.
+    /// Builds the budget from the balance stored in the file. Without a stored balance, it starts full.
     pub(crate) fn load(day_bytes: Option<u64>, stored_bytes: Option<i64>) -> Self {
         let day_bytes = day_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let left_bytes = stored_bytes.unwrap_or(day_bytes).min(day_bytes);
@@ -89,7 +90,7 @@ impl FlashWriteBudget {
         Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX)).max(FLASH_RETRY_AFTER_MIN)
     }
 
-    /// The remaining budget for the next commit to record, if the recorded value is too high or much too low.
+    /// Returns the balance to store with the next commit, or `None` if the stored value is still a close lower bound.
     pub(crate) fn next_stored_balance(&mut self) -> Option<i64> {
         if self.day_bytes == 0 {
             return None;

@@ -27,7 +27,7 @@ pub(crate) const POSITIONS: TableDefinition<'_, &str, u64> = TableDefinition::ne
 /// Order of refusal -> [`crate::outbox::dead_letters::DeadLetter`], followed by its [`Measurement`].
 pub(crate) const DEAD_LETTERS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("dead_letters");
 
-/// Key of the identity's row in [`META`].
+/// Key of the [`OutboxMeta`] in [`META`].
 pub(crate) const META_KEY: &str = "outbox";
 /// Key of the [`FlashRow`] in [`META`].
 pub(crate) const FLASH_KEY: &str = "flash";
@@ -50,7 +50,7 @@ record! {
         pub(crate) outbox: OutboxId,
         /// Number of times that the outbox was opened.
         pub(crate) boot: u64,
-        /// Dead letters dropped for room so far.
+        /// The number of dead letters evicted so far. Used only if the file has no [`DeadLettersRow`].
         pub(crate) dead_letters_dropped: u64 = 0,
     }
 }
@@ -76,14 +76,14 @@ record! {
 }
 
 record! {
-    /// The fields needed to put a message in order; the body follows them in the row.
+    /// A stored message's twin, sequence numbers, class and time. The body follows the header in the row.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct OutboxMessageHeader {
         /// The twin that the message is for.
         pub(crate) twin: TwinId,
         /// The stay that stamped the message. For an event, only its boot is meaningful.
         pub(crate) stay: Stay,
-        /// First number covered.
+        /// The first sequence number that the message covers.
         pub(crate) first: Seq,
         /// The number of further sequence numbers covered, after `first`.
         pub(crate) more: u64,
@@ -93,7 +93,7 @@ record! {
         pub(crate) paths: DictionaryLengthNeeded,
         /// The machine's uptime when the message was appended, in milliseconds.
         pub(crate) uptime_ms: u64 = 0,
-        /// Left out if it is the default, as for most messages.
+        /// The message's origin and application-supplied time. Not stored if it is the default, as for most messages.
         pub(crate) detail: MeasurementDetail = MeasurementDetail::default(),
     }
 }
@@ -108,8 +108,8 @@ record! {
         pub(crate) given: Option<WallTime>,
         /// Earlier reports were merged into this one.
         pub(crate) is_merged: bool,
-        /// For a replayed dead letter, the run in which the uptime was read. `None` means the run that stamped the
-        /// message.
+        /// For a replayed dead letter, the gateway run in which `uptime_ms` was recorded. `None` means the run of the
+        /// message's stay.
         pub(crate) run: Option<Boot>,
     }
 }
@@ -125,7 +125,7 @@ record! {
 }
 
 record! {
-    /// The boots of the machine that date the messages in the outbox, oldest first.
+    /// The machine boots needed to convert the uptimes of stored messages to times, oldest first.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub(crate) struct MachineBootsRow {
         pub(crate) boots: Vec<MachineBoot>,
@@ -138,7 +138,7 @@ record! {
     pub(crate) struct MachineBoot {
         /// The system's boot id. `None` if the system has none; each run then counts as a boot.
         pub(crate) id: Option<String>,
-        /// The outbox's boot number in the first run.
+        /// The outbox's boot number in the gateway's first run within this machine boot.
         pub(crate) first_run: Boot,
         /// The uptime at the start of the first run, in milliseconds.
         pub(crate) first_ms: u64,
@@ -154,13 +154,14 @@ record! {
 }
 
 record! {
-    /// The outcomes of individual messages of a chunk whose row still exists. Places are counted from the chunk's first message.
+    /// A chunk's note: the outcomes of individual messages while the chunk's row still exists. Messages are identified
+    /// by their index in the chunk.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct MessageOutcomesRow {
-        /// Places of the settled messages: acked, merged into another, or turned into dead letters.
+        /// Indexes of the settled messages: acked, merged into another, or turned into dead letters.
         pub(crate) gone: Vec<u32>,
-        /// Places of the messages whose content is a dead letter, each with its refusal code. A placeholder that
-        /// declares their numbers lost is sent instead.
+        /// Indexes of the messages whose content became a dead letter, each with its refusal code. A placeholder that
+        /// declares their sequence numbers lost is sent instead.
         pub(crate) lost: Vec<(u32, String)> = Vec::new(),
     }
 }

@@ -14,13 +14,14 @@ use crate::outbox::dictionary::DictionaryLengthNeeded;
 /// A message in the outbox.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingMessage {
-    /// The message's key in the file; 0 for a placeholder for lost numbers, which is in no file.
+    /// The message's key in the file; 0 for a placeholder for lost sequence numbers, which exists only in memory.
     pub(crate) key: u64,
     /// The stay that stamped the message.
     pub(crate) stay: Stay,
-    /// First number covered.
+    /// The first sequence number that the message covers.
     pub(crate) first: Seq,
-    /// Last number covered.
+    /// The last sequence number that the message covers; above `first` if it stands for several, as a merged report
+    /// does.
     pub(crate) last: Seq,
     /// The row that holds the message.
     pub(crate) chunk: ChunkIndex,

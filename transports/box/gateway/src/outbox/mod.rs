@@ -1,4 +1,5 @@
-//! The durable outbox: `report` appends to it, and only the node's response removes a message.
+//! The durable outbox: `report` appends to it, and a message stays until it is *settled*, that is, acked by the node,
+//! merged into a later report, or turned into a dead letter.
 //!
 //! - Encoding: [`format`] defines the file's tables, [`row`] the layout of messages in a row, [`body`] the encoding of
 //!   a message, and [`dictionary`] the numbering of its paths.

@@ -420,7 +420,7 @@ mod tests {
         let mut queue = WriteQueue::default();
         for round in 0..3 {
             let writes: Vec<u64> = (0..4).map(|key| chunk(&mut queue, key, round)).collect();
-            // In any order: acks of different devices may overtake each other.
+            // Cancel the writes out of order, since acks of different devices may overtake each other.
             for write in [writes[1], writes[3], writes[0], writes[2]] {
                 assert!(queue.spare(write));
             }

@@ -1,7 +1,7 @@
 //! The layout of a row of messages that were appended together.
 //!
-//! Each message consists of a fixed prefix (the body's length, the message's place in the chunk, the header's length),
-//! the [`OutboxMessageHeader`], and the body. Messages keep their places when the row is compacted.
+//! Each message consists of a fixed prefix (the body's length, the message's index in the chunk, the header's length),
+//! the [`OutboxMessageHeader`], and the body. Messages keep their indexes when the row is compacted.
 
 use std::ops::Range;
 

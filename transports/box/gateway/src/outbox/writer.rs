@@ -88,8 +88,8 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
             return Some((CommitExtent::All, false));
         }
         if core.writes.due().is_some_and(|due| due <= now) {
-            // Also take the rows that are past half of their wait, since they would soon be due. This keeps commits at
-            // least half a wait apart.
+            // Also take the rows that are more than halfway through their write delay, since they would soon be due.
+            // This keeps commits at least half a write delay apart.
             return Some((CommitExtent::Due(now + core.write_delay() / 2), false));
         }
         idle_until = waiting.then(|| idle_until.unwrap_or(now + core.idle_flush_after()));

@@ -47,8 +47,8 @@ pub(crate) struct Connector {
     renewal: RenewableCredentials,
 }
 
-/// Held while an open session's node is silent. Dropping it ends the outage, because either a new connection or the old
-/// one has then reached a node.
+/// Marks an outage while an open session's node is silent. Dropping the guard ends the outage, because either a new
+/// connection or the old one has then reached a node.
 struct SilentNodeGuard<'a>(&'a Mutex<ReconnectState>);
 
 impl Drop for SilentNodeGuard<'_> {
@@ -92,8 +92,8 @@ impl Connector {
             let credentials = self.options.credentials.clone();
             tokio::spawn(keep(Arc::clone(&self.shared), Arc::clone(lan), state_dir, credentials));
         }
-        // The attempt through neighbours persists across searches and the delays between them, because its handshake
-        // with the node may outlast them.
+        // `carried`, the attempt to connect through a neighbour, persists across the searches for a node and the delays
+        // between them, because its handshake with the node may outlast them.
         let mut reached = None;
         let mut carried = self.carried();
         while !self.shared.stop.is_cancelled() {
@@ -113,7 +113,8 @@ impl Connector {
             // A node that refused the gateway would also refuse it through a neighbour.
             let is_refused = matches!(end.decisive(), SessionEnd::Refused { .. });
             if is_refused {
-                // An attempt that began before this long delay would be stale after it.
+                // Restart the attempt through neighbours: it is not polled during the long delay after a refusal, and
+                // would be stale afterwards.
                 carried = self.carried();
             }
             tokio::select! {
@@ -143,7 +144,8 @@ impl Connector {
         let (reached, control) = match opened {
             Ok(opened) => opened,
             Err(end) => {
-                // Neighbours are still told that the replaced link is healthy, so mark it as closed.
+                // The LAN state still describes the replaced link as healthy. No new session has opened, so mark the
+                // link as closed.
                 if let Some(lan) = self.shared.lan.as_ref().filter(|_| replaces) {
                     lan.closed(end.is(RefusalCode::Revoked), self.now());
                 }
@@ -272,8 +274,8 @@ impl Connector {
                 Err(end) if end.is(RefusalCode::StaleBoot) => return Err(end),
                 Err(end) if reached.through.is_some() => {
                     refused = self.note_carried(&reached, &end).or(refused);
-                    // The refusal may concern the neighbour, for example one of another site. Let the direct search
-                    // decide.
+                    // The refusal may be caused by the neighbour, for example if it belongs to another site. So after a
+                    // refusal, continue with direct connections only.
                     asks_neighbours = !matches!(end, SessionEnd::Refused { .. });
                 }
                 Err(end) => {
@@ -377,7 +379,6 @@ impl Connector {
                 let delay = self.pause(&end, Duration::ZERO);
                 tracing::debug!(%end, delay_ms = delay.as_millis() as u64, "failed to open a new connection to replace the \
                      unresponsive one");
-                // Retry after the delay.
                 sleep_until(Instant::now() + delay).await;
             }
         };

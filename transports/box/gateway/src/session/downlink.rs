@@ -74,7 +74,7 @@ pub(crate) async fn downlink(
     }
 }
 
-/// Is the frame the answer to a request?
+/// Returns whether the frame completes an outstanding attach or detach request.
 fn is_answer(frame: &Frame) -> bool {
     matches!(frame, Frame::AttachResults(_) | Frame::DetachResults(_))
 }

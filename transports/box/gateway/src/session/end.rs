@@ -11,7 +11,7 @@ use twin_transports::refuse::RefusalCode;
 /// The reason why a session ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionEnd {
-    /// The gateway stops.
+    /// The gateway is shutting down.
     #[error("stopped")]
     Stopped,
     /// The node refused or ended the session.
@@ -29,7 +29,7 @@ pub(crate) enum SessionEnd {
     /// The node is a standby, and accepts no gateways at the moment.
     #[error("{0}")]
     Standby(String),
-    /// The node has an older lineage than one that this gateway has reported to.
+    /// The node belongs to an abandoned cluster: this gateway has already reported to a higher lineage (restore count).
     #[error("{0}")]
     GivenUp(String),
     /// The link failed.
@@ -81,7 +81,7 @@ impl SessionEnd {
         }
     }
 
-    /// Did the session end with this refusal?
+    /// Returns whether the session ended with this refusal.
     pub(crate) fn is(&self, wanted: RefusalCode) -> bool {
         matches!(self.decisive(), Self::Refused { code, .. } if code == wanted.as_str())
     }

@@ -141,8 +141,9 @@ impl Enrolment {
         credentials.save(&self.credentials_path).map_err(|error| EnrolmentError(error.to_string()))
     }
 
-    /// Asks once whether the box is accepted. `nodes` has gateway addresses, separated by commas. `former` are credentials that the cluster no
-    /// longer accepts: with them a box may wait even after its invitation has expired.
+    /// Asks the cluster once whether an operator has accepted the box. `nodes` is a comma-separated list of node
+    /// addresses. `former` are the box's earlier credentials, which the cluster no longer accepts: with them, the box
+    /// may wait for acceptance even after its invitation has expired.
     ///
     /// # Errors
     /// The reason why the box is not accepted yet. Ask again after some seconds.
@@ -185,7 +186,7 @@ impl Enrolment {
     }
 
     async fn ask_at(&self, address: SocketAddr, request: &Enrol) -> Result<EnrolAnswer, SessionEnd> {
-        // Connecting uses only the CA and the server's name.
+        // Use placeholder credentials: connecting needs only the CA and the server's name.
         let name = GatewayName::new("unnamed").map_err(SessionEnd::failed)?;
         let trust = Arc::new(self.credentials_of(GatewayId { site: SiteId::default_site(), name }, String::new()));
         let reached = Box::pin(reach(address, trust, CONNECT_TIMEOUT, Arc::clone(&self.transport_choice))).await?;

@@ -45,7 +45,7 @@ struct StoredOwner {
     order: OwnerOrder,
 }
 
-/// The nodes and the owner named in the last welcome.
+/// The node addresses and the highest owner order (site epoch, lineage and Raft term) learned from the nodes' welcomes.
 #[derive(Debug)]
 pub(crate) struct KnownNodes {
     /// `None` if there is no state directory.
@@ -54,7 +54,7 @@ pub(crate) struct KnownNodes {
 }
 
 impl KnownNodes {
-    /// Loads what was saved from the welcomes of earlier runs.
+    /// Loads the nodes and the owner order that earlier runs saved.
     pub(crate) fn load(state_dir: Option<&Path>, ca: &str) -> Self {
         let path = state_dir.map(|dir| dir.join(NODES_FILE));
         let kept = path.as_deref().and_then(read).filter(|kept| kept.version == VERSION);

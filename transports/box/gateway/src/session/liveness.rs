@@ -33,9 +33,9 @@ impl TrafficCounters {
 /// The verdict on whether the node is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LivenessVerdict {
-    /// No packet is due.
+    /// No packet from the node is expected.
     Quiet,
-    /// A packet is due or has just arrived.
+    /// A packet from the node is expected, or has just arrived.
     Waiting,
     /// An answer is overdue: it is worth sending a probe that the node answers at once.
     Overdue,

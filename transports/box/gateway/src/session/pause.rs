@@ -60,11 +60,12 @@ pub(crate) fn pause(
             // Wait at least as long as the node asks, with jitter.
             jitter_up((*after).min(RETRY_AFTER_MAX), random).max(back_off(longest))
         }
-        // Only an operator can fix this, but the gateway must then reconnect by itself.
+        // A refusal without a retry delay needs an operator. Keep retrying slowly, so that the gateway reconnects by
+        // itself once it is fixed.
         SessionEnd::Refused { retry_after: None, .. } => jitter_up(RECONNECT_REFUSED_MIN, random),
         SessionEnd::Standby(_) => standby_pause(absence, random),
-        // The node responds each time, so the outage's length is no guide. Keep retrying, since another node may serve
-        // the newer lineage.
+        // A node of an abandoned lineage responds each time, so do not limit the delay by the outage's length. Keep
+        // retrying, since another node may serve the newer lineage.
         SessionEnd::GivenUp(_) => back_off(RECONNECT_MAX),
         SessionEnd::Failed(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => back_off(longest),
     }

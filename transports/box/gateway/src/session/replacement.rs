@@ -62,8 +62,8 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     }
 }
 
-/// Returns when a packet arrives on the old link after all. Probes at most once per `spread`, so that many gateways
-/// probe no faster than they may reconnect.
+/// Waits until a packet arrives on the silent link. Probes at most once per `spread`, the period over which the node
+/// asked its gateways to spread their reconnects, so that probes load the node no more than reconnects may.
 async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor, spread: Duration) {
     let mut probed_at = shared.clock.monotonic();
     loop {

@@ -59,8 +59,8 @@ impl ReconnectState {
         self.attempt_timeout.max(self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT)
     }
 
-    /// Sets the spread that a node has asked for. It shrinks slowly, because a new leader asks its first gateways for
-    /// almost none.
+    /// Sets the period over which the node asks its gateways to spread their reconnects. A lower value takes effect
+    /// only gradually, because a new leader gives its first gateways almost zero.
     pub(crate) fn set_spread(&mut self, spread: Duration) {
         self.spread = spread.min(RECONNECT_SPREAD_MAX).max(self.spread * 3 / 4);
     }
@@ -128,7 +128,8 @@ impl ReconnectState {
                 absence.longest = longest_after(self.offline_for(now) / 4).max(self.own_spread());
                 (*retry_after)?
             }
-            // With a large spread, the search outlasts a failed handshake by seconds, so retry within it.
+            // A large spread means long attempt timeouts, so the search can continue for seconds after a failed
+            // handshake. Retry the address within this search.
             SessionEnd::Failed(_) if self.spread > ATTEMPT_TIMEOUT_MIN => Duration::ZERO,
             _ => return None,
         };

@@ -31,7 +31,7 @@ impl SurveyState {
         self.answer.lock().take()
     }
 
-    /// Measures whenever the node asks, by the protocol that `link` uses. Never ends by itself.
+    /// Measures the round-trip times for each survey, over the transport (QUIC or TCP) that `link` uses. Never returns.
     pub(super) async fn run(&self, shared: &GatewayShared, link: &Link) -> SessionEnd {
         let by_udp = matches!(link, Link::Quic(_));
         loop {

@@ -24,7 +24,7 @@ use crate::session::end::SessionEnd;
 use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
-/// Sends one class until the session ends.
+/// Sends the batches of one message class, and reads their acks, until the session ends.
 pub(crate) async fn uplink(shared: &GatewayShared, link: &Link, class: Class, due: &OutstandingRequests) -> SessionEnd {
     let first = next(shared, class).await;
     let stream_class = match class {
@@ -49,7 +49,7 @@ pub(crate) async fn uplink(shared: &GatewayShared, link: &Link, class: Class, du
 struct BatchSpans(Mutex<HashMap<u64, Span>>);
 
 impl BatchSpans {
-    /// Opens a span for a batch if it is to be traced, and gives the trace context to send.
+    /// Opens a span for a batch if it is sampled, and returns the trace context to send.
     fn sent(&self, shared: &GatewayShared, batch: u64, messages: usize) -> Option<String> {
         let trace_batch = shared.trace_batch.as_ref()?;
         let span = tracing::info_span!("send", batch, messages);

@@ -116,7 +116,8 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
     }
     until("what was attached is durable", || gateway.status().flash_written_bytes > 0).await;
     disk.leave_room(Some(0));
-    // A mandatory write that exceeds the file's reserved space detects the full disk.
+    // Reports with a source position must be written. These exceed the file's reserved space, so the gateway detects
+    // the full disk.
     let filler = twin_core::json::parse(json!({"filler": "x".repeat(4_000)}).to_string().as_bytes(), "test").unwrap();
     let fillers = (1..=400).map(|n| Report::new(id(&format!("filler-{n}")), filler.clone()).at("source", n));
     let found = tokio::spawn({

@@ -163,7 +163,7 @@ impl World {
         self.state.lock().twins.get(twin).and_then(|twin| twin.document().ok()).map(read)
     }
 
-    /// The entries of the node's action log, filtered and mapped by `pick`.
+    /// Returns the commands that the node has received, filtered and mapped by `pick`.
     pub fn log<T>(&self, pick: impl FnMut(&Done) -> Option<T>) -> Vec<T> {
         self.state.lock().log.iter().filter_map(pick).collect()
     }

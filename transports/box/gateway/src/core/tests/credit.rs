@@ -1,4 +1,4 @@
-//! Tests of flow control: messages beyond the node's credit wait in the outbox, and nothing else changes.
+//! Tests of flow control: messages beyond the node's credit wait in the outbox until more credit is granted.
 
 use twin_core::numbers::OwnerOrder;
 use twin_transports::credit::cost;

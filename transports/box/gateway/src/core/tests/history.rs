@@ -80,7 +80,7 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
             }
         }
     }
-    // Hear each device again, and drain the outbox.
+    // Send another report for each device, so that devices in conflict are taken over, and drain the outbox.
     for _ in 0..2 {
         for (twin, name) in TWINS.iter().enumerate() {
             value += 1;
@@ -90,8 +90,8 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
                     last.insert(twin, value);
                     break;
                 }
-                // The outbox is full. A device in conflict keeps its messages, and their space, until it is heard
-                // again. So hear all devices, then drain.
+                // The outbox is full. The messages of a device in conflict stay in it until the device is taken over.
+                // Attaching all devices again triggers those takeovers, so that the outbox can drain.
                 bench.settle(&mut node, 2);
                 for name in TWINS {
                     bench.core.attach(&name.parse().unwrap(), bench.now).unwrap();

@@ -1,4 +1,4 @@
-//! Warnings and errors in the log, and how often they come.
+//! Tests of how often warnings and errors are logged.
 
 use std::cell::Cell;
 use std::sync::{Arc, Once};

@@ -1,4 +1,4 @@
-//! A short script that exercises every use of the outbox: appends online and offline, alarms, lost acks, removals and
+//! A short script that exercises the outbox's write paths: appends online and offline, alarms, lost acks, removals and
 //! notes, refusals, ended stays, source positions, merging and compaction near the cap, a restart, and a new identity.
 
 use std::sync::Arc;

@@ -37,7 +37,7 @@ fn stamp_of(core: &GatewayCore, stamped: MessageStamp) -> Stamp {
 }
 
 impl Witness {
-    /// Records that the outbox was opened. **Numbers never go back**: its boot must be above all earlier ones.
+    /// Records that the outbox was opened, and checks that **its boot number is above all earlier ones**.
     pub(super) fn opened(&mut self, core: &GatewayCore) {
         assert!(core.boot > self.boot, "boot {} comes after boot {}", core.boot, self.boot);
         self.boot = core.boot;
@@ -66,7 +66,7 @@ impl Witness {
         self.took(core, stamped, promises);
     }
 
-    /// A dead letter was replayed.
+    /// Records that a dead letter was replayed as the message in `appended`.
     pub(super) fn replayed(&mut self, core: &GatewayCore, letter: &DeadLetter, appended: AppendedMessages) {
         let new = stamp_of(core, appended.stamped[0]);
         for number in letter.first.get()..=letter.last.get() {
@@ -75,7 +75,7 @@ impl Witness {
         self.took(core, appended.stamped, appended.promises);
     }
 
-    /// A dead letter was discarded, or will be.
+    /// Records that a dead letter is about to be discarded.
     pub(super) fn discarded(&mut self, letter: &DeadLetter) {
         for number in letter.first.get()..=letter.last.get() {
             self.discarded.insert((letter.twin.clone(), letter.class, letter.stay, number));
@@ -99,7 +99,8 @@ impl Witness {
         self.stamped.iter().filter(|(_, promises)| promises.are_fulfilled()).map(|(stamp, _)| stamp)
     }
 
-    /// Checks that **every promised message is in the outbox, on the node**, or a dead letter.
+    /// Checks that **every message that was confirmed as durable** is in the outbox, on the node, or a dead letter, and
+    /// that the source's position has not gone back.
     pub(super) fn verify(&self, bench: &Bench, node: &NaiveNode, when: &str) {
         for stamp in self.promised() {
             assert!(self.is_there(bench, node, stamp, true), "{when}: promised and lost: {stamp:?}");
