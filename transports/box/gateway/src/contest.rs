@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn heard_device_is_taken_over_immediately_and_unheard_one_is_retried_with_backoff() {
+    fn attach_is_retried_with_backoff_until_a_message_from_the_device_allows_a_takeover() {
         let mut contest = DeviceContention::default();
         let (mut now, mut pauses) = (at(100), Vec::new());
         for _ in 0..12 {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_device_is_not_taken_back_until_heard_again() {
+    fn device_lost_to_another_gateway_is_not_taken_back_without_a_new_message() {
         let mut contest = DeviceContention::default();
         contest.heard(at(9));
         contest.learn(n(2));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_from_early_in_an_outage_takes_no_device_over_until_it_is_heard_again() {
+    fn message_from_early_in_an_outage_causes_no_takeover_but_a_new_message_does() {
         let mut contest = DeviceContention::default();
         contest.learn(n(2));
         contest.heard(at(2));

@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_rise_by_one_within_a_stay_and_start_at_one_in_the_next() {
+    fn sequence_numbers_increase_within_a_stay_and_restart_in_the_next() {
         let mut stays = DeviceStays::default();
         assert_eq!(stays.stamp(BOOT), (stay(1), Seq::new(1)));
         assert_eq!(stays.stamp(BOOT), (stay(1), Seq::new(2)));
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn attach_names_the_other_gateways_number_only_after_hearing_the_device() {
+    fn attach_requests_a_takeover_only_after_a_message_from_the_device() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         assert_eq!(stays.attaching(first, NOW), AttachmentNo::new(0));
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_about_a_stay_that_was_attached_abandons_it() {
+    fn previously_attached_stay_is_abandoned_if_its_reattach_conflicts() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(3));
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unregistered_device_waits_and_loses_nothing() {
+    fn unregistered_device_keeps_its_stay_and_is_retried_after_a_delay() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         let outcome = stays.attach_refused(first, &Refusal::NotFound { twin: "d".into() }, NOW);
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_attachment_is_renewed_at_once_but_then_with_a_pause() {
+    fn reattach_is_immediate_after_one_not_attached_refusal_and_delayed_after_a_second() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));

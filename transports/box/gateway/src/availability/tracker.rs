@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_during_an_outage_are_sent_afterwards_with_their_times() {
+    fn changes_made_while_disconnected_are_sent_later_with_their_age_and_duration() {
         let mut tracker = Tracker::default();
         declare(&mut tracker, AvailabilityState::Online, 0);
         send(&mut tracker, 1, 0);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_periods_are_kept_and_a_conflict_drops_the_history() {
+    fn unsent_changes_are_capped_and_cut_to_the_latest_if_another_gateway_serves_the_device() {
         let mut tracker = Tracker::default();
         declare(&mut tracker, AvailabilityState::Offline, 0);
         for hour in 1..100 {

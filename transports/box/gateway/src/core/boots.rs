@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn boots_in_1970_keep_their_order_and_their_lengths() {
+    fn boots_with_an_unset_wall_clock_keep_their_order_and_durations() {
         let unset = || offline(WallTime::new(0), false);
         assert_eq!(hours(&[unset(), unset(), connected(10)]), [(6, true), (8, true), (10, false)]);
     }

@@ -121,7 +121,7 @@ mod tests {
     const EVERY: Duration = Duration::from_secs(5);
 
     #[tokio::test(start_paused = true)]
-    async fn heartbeats_lead_the_proxys_and_never_exceed_the_interval_by_much() {
+    async fn relayed_heartbeat_is_due_just_before_the_proxys_and_at_most_a_tenth_late() {
         let start = Instant::now() + 10 * EVERY;
         let after = |ms: u64| start + Duration::from_millis(ms);
         assert_eq!(next_beat(start, EVERY, None), start + EVERY);

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn one_letter_larger_than_the_bound_is_kept() {
+    fn dead_letter_above_the_byte_limit_is_kept_and_evicts_the_older_one() {
         let mut list = DeadLetters::default();
         list.add_dead_letter(letter(1), <_>::default(), 1);
         let buried = list.add_dead_letter(letter(2), <_>::default(), DEAD_LETTERS_BYTES_MAX + 1);

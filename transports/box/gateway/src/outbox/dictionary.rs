@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_keeps_its_number_also_after_a_restart() {
+    fn path_keeps_its_index_when_the_dictionary_is_reloaded() {
         let paths = [Path::from_keys(["a", "b"]), Path::from_keys(["a"]), Path::root(), Path::from_keys(["b", "a"])];
         let mut dictionary = PathDictionary::load([]);
         for (index, path) in paths.iter().enumerate() {

@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_outbox_in_use_is_blamed_on_another_gateway() {
+    fn open_error_mentions_another_gateway_for_a_locked_file_but_not_for_a_corrupt_one() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(OUTBOX_FILE), "no database ".repeat(1000)).unwrap();
         let error = open_in(folder.path()).err().unwrap().to_string();

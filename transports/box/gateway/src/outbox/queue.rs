@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spared_chunk_is_not_written_and_the_next_one_is_due() {
+    fn cancelled_chunk_write_is_skipped_and_the_next_chunk_sets_the_deadline() {
         let mut queue = WriteQueue::default();
         let lazy = queue.push_lazy(OutboxWrite::Remove { key: 9, noted: false });
         let (first, second) = (chunk(&mut queue, 1, 10), chunk(&mut queue, 2, 20));
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn sparing_all_chunks_empties_the_queue_and_numbering_continues() {
+    fn cancelling_all_chunk_writes_empties_the_queue_without_reusing_write_numbers() {
         let mut queue = WriteQueue::default();
         for round in 0..3 {
             let writes: Vec<u64> = (0..4).map(|key| chunk(&mut queue, key, round)).collect();
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_due_no_later_than_those_behind_it() {
+    fn new_rows_deadline_brings_forward_the_deadlines_of_earlier_rows() {
         let mut queue = WriteQueue::default();
         for due in [10, 50, 30] {
             chunk(&mut queue, due, due);
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_is_woken_only_if_it_would_come_too_late() {
+    fn writer_is_woken_only_for_an_urgent_write_or_if_it_would_miss_a_deadline() {
         let mut queue = WriteQueue::default();
         chunk(&mut queue, 1, 10);
         assert!(!queue.needs_wakeup(true), "it is at work, and looks when it is done");

@@ -189,7 +189,7 @@ fn act() -> impl Strategy<Value = Act> {
 
 proptest! {
     #[test]
-    fn each_read_gets_each_of_its_twins_once_in_any_history(acts in prop::collection::vec(act(), 1..80)) {
+    fn reads_return_their_twins_in_order_despite_random_refusals_and_disconnects(acts in prop::collection::vec(act(), 1..80)) {
         let mut readings = open();
         let (mut now, mut next) = (Duration::ZERO, 0);
         let mut asked: Vec<(std::ops::Range<usize>, oneshot::Receiver<ReadResults>)> = Vec::new();

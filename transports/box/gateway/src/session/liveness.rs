@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_connection_stays_quiet() {
+    fn idle_connection_is_not_judged_unresponsive() {
         let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
         assert_eq!(verdicts(&mut liveness, counters(9, 5), 0), [(0, LivenessVerdict::Quiet)]);
     }

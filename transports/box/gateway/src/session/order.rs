@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_very_many_addresses_leaves_room_for_the_others() {
+    fn host_name_with_many_addresses_does_not_crowd_out_other_hosts() {
         let many: Vec<SocketAddr> = (0..60_000).map(|port| ([10, 0, 0, 1], port).into()).collect();
         let mut order = AddressPreference::default();
         for address in &many {

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_boot_is_retried_promptly() {
+    fn reconnect_after_a_stale_boot_refusal_is_prompt() {
         let delay = pause(
             &refused(RefusalCode::StaleBoot, None),
             Duration::ZERO,
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_pause_grows_with_the_outage() {
+    fn maximum_reconnect_delay_grows_with_the_outage() {
         assert_eq!(longest_after(Duration::ZERO), RECONNECT_CAP_MIN);
         assert_eq!(longest_after(Duration::from_secs(20)), Duration::from_secs(5));
         assert_eq!(longest_after(Duration::from_secs(3600)), RECONNECT_MAX);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn new_credentials_end_the_delay_once_and_invalid_ones_never() {
+    async fn new_credentials_cut_one_reconnect_delay_short_but_an_invalid_file_does_not() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let ca = NodeCertificates::load_or_create(folder.path(), SERVER_NAME, &[]).unwrap().ca_pem();

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_addresses_do_not_block_the_search() {
+    async fn unresponsive_addresses_do_not_block_finding_the_active_node() {
         let nodes = Nodes::new();
         // Trying them sequentially would exceed the test's timeout, since QUIC gives each 15 s.
         let (_sockets, mut addresses): (Vec<_>, Vec<_>) = (0..5).map(|_| silent()).unzip();

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn blocked_quic_gets_only_a_head_start_at_any_address() {
+    async fn once_quic_is_blocked_tcp_is_tried_early_even_for_a_new_address() {
         let (mut transport_choice, now) = (TransportChoice::default(), Instant::now());
         transport_choice.blocked(now);
         assert_eq!(transport_choice.asked(at(2), now), now + QUIC_HEAD_START);

@@ -107,7 +107,7 @@ async fn source_resumed_from_its_position_applies_each_row_once() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_position_that_does_not_rise_is_refused_and_changes_nothing() {
+async fn repeated_source_position_is_refused_and_changes_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());

@@ -53,7 +53,7 @@ async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
 }
 
 #[twin_sim_kernel::test]
-async fn handshake_through_a_neighbour_continues_across_searches() {
+async fn relayed_handshake_continues_while_direct_node_discovery_is_retried() {
     let active = Node::start(World::new(true));
     let standby = active.standby();
     let (neighbour, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
@@ -76,7 +76,7 @@ async fn handshake_through_a_neighbour_continues_across_searches() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_is_named_as_its_own_neighbour_does_not_go_through_itself() {
+async fn gateway_listed_as_its_own_neighbour_does_not_use_itself_as_a_relay() {
     let standby = Node::start(World::new(true)).standby();
     let (itself, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let _gateway = open(&standby, &itself, dir.path());

@@ -45,7 +45,7 @@ async fn permanently_refused_message_becomes_a_dead_letter_and_later_ones_succee
 }
 
 #[twin_sim_kernel::test]
-async fn an_unregistered_device_waits_and_blocks_nobody() {
+async fn unregistered_devices_report_stays_queued_without_blocking_another_device() {
     let node = Node::start(World::new(false));
     let (known, unknown) = (id("known"), id("unknown"));
     node.world.put(&known, "{}");

@@ -77,7 +77,7 @@ async fn disconnects_lose_and_duplicate_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
+async fn restarted_gateway_sends_the_previous_runs_backlog_before_new_reports() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("label-1");

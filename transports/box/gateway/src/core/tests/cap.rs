@@ -4,7 +4,7 @@ use super::harness::{Bench, NaiveNode};
 use crate::core::admission::AppendError;
 
 #[test]
-fn near_the_cap_a_devices_unsent_reports_become_one_message() {
+fn nearly_full_outbox_merges_unsent_reports_and_keeps_the_latest_value() {
     let mut bench = Bench::new(2_000, true);
     for n in 0..1000 {
         bench.report("a", "v", n).unwrap();

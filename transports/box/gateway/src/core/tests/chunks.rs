@@ -76,7 +76,7 @@ fn crash_with_a_partly_settled_row_resends_only_harmless_duplicates() {
 }
 
 #[test]
-fn busy_writer_writes_notes_only_for_lingering_rows() {
+fn busy_writer_records_acked_messages_only_for_long_lived_rows() {
     let mut bench = Bench::new(16 << 20, true);
     let mut node = busy("d7");
     bench.report_all(&names(10), 1).unwrap();

@@ -163,7 +163,7 @@ fn takeover_discards_readings_older_than_the_twins_latest() {
 }
 
 #[test]
-fn a_takeover_delivers_the_readings_that_the_other_gateway_did_not_hear() {
+fn takeover_delivers_the_readings_that_the_other_gateway_did_not_receive() {
     let mut site = Site::new();
     // The second gateway takes the device over. The device then returns while the first gateway is backing off.
     site.hear(&[0], 0);

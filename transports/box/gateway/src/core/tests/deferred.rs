@@ -27,7 +27,7 @@ fn disconnected_with(devices: &[&str]) -> Bench {
 }
 
 #[test]
-fn only_idle_devices_wait_for_a_quota() {
+fn only_idle_devices_defer_their_attach_until_the_node_grants_a_quota() {
     let mut bench = disconnected_with(&["idle", "queued", "polled", "speaks", "priced", "taken", "gone"]);
     let now = bench.now;
     bench.report("queued", "v", 1).unwrap();

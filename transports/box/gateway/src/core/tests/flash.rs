@@ -41,7 +41,7 @@ fn left(bench: &Bench) -> u64 {
 }
 
 #[test]
-fn reports_are_refused_at_the_reserve_and_events_once_it_is_spent() {
+fn flash_budget_reserve_is_denied_to_reports_and_used_by_events() {
     let mut bench = bench();
     let (taken, error) = exhaust(&mut bench);
     let AppendError::FlashBudget { day_bytes: DAY_BYTES, retry_after_ms } = error else { panic!("{error}") };
@@ -68,7 +68,7 @@ fn reports_are_refused_at_the_reserve_and_events_once_it_is_spent() {
 }
 
 #[test]
-fn restart_never_raises_the_budget_and_costs_little() {
+fn restart_does_not_refill_the_flash_budget_and_uses_little_of_it() {
     let mut bench = bench();
     exhaust(&mut bench);
     for _ in 0..5 {

@@ -127,7 +127,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn durable_reports_take_effect_once_in_any_history(events in prop::collection::vec(event(), 1..60)) {
+    fn durable_reports_take_effect_once_across_random_crashes_and_disconnects(events in prop::collection::vec(event(), 1..60)) {
         run(events, 1 << 20, true)?;
     }
 

@@ -62,7 +62,7 @@ fn merging_a_monitored_devices_readings_is_announced_once() {
 }
 
 #[test]
-fn reports_of_different_origins_are_never_merged() {
+fn reports_of_different_origins_are_not_merged() {
     let mut bench = Bench::new(50_000, true);
     for n in 0.. {
         if bench.core.is_near_cap() {

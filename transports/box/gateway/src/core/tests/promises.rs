@@ -134,7 +134,7 @@ fn write_is_delayed_only_while_acks_are_known_to_be_fast() {
 }
 
 #[test]
-fn unsendable_row_is_written_immediately() {
+fn report_of_an_unattached_device_is_written_immediately() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");

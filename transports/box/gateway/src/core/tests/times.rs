@@ -116,7 +116,7 @@ fn alarms_reports_and_events_keep_their_ages_across_a_restart() {
 }
 
 #[test]
-fn a_connection_dates_its_whole_boot_and_a_boot_in_1970_ends_just_before_the_next() {
+fn ages_are_exact_for_a_boot_that_connected_and_estimated_for_one_with_an_unset_clock() {
     let mut bench = started(1, 100);
     bench.report("a", "v", 1).unwrap();
     bench.commit();
@@ -178,7 +178,7 @@ fn a_replayed_dead_letter_keeps_its_time_and_its_origin() {
 }
 
 #[test]
-fn boots_are_bounded_and_forgotten_with_their_messages() {
+fn stored_machine_boots_are_capped_and_dropped_once_no_message_needs_them() {
     let mut bench = started(0, 10);
     bench.report("a", "v", 1).unwrap();
     let boots = |bench: &mut Bench| {

@@ -81,7 +81,7 @@ fn beyond_the_budget_a_refused_devices_messages_are_refused_until_it_is_register
 }
 
 #[test]
-fn batch_that_includes_a_registered_device_is_always_accepted() {
+fn batch_that_includes_a_registered_device_is_accepted_beyond_the_refused_devices_budget() {
     let (mut bench, mut node) = start(CAP_BYTES);
     bench.append(events(&bench, &["typo"])).unwrap();
     bench.settle(&mut node, 1);
@@ -130,7 +130,7 @@ fn the_latest_reports_of_a_refused_device_arrive_once_it_is_registered() {
 }
 
 #[test]
-fn events_that_overtake_the_attach_which_creates_their_twin_lose_nothing() {
+fn events_sent_before_the_attach_creates_their_twin_do_not_become_dead_letters() {
     let (mut bench, mut node) = start(CAP_BYTES);
     bench.report("typo", "v", 1).unwrap();
     fill_with_events(&mut bench, "typo");
@@ -141,7 +141,7 @@ fn events_that_overtake_the_attach_which_creates_their_twin_lose_nothing() {
 }
 
 #[test]
-fn deleted_twins_events_are_budgeted_but_do_not_block_a_report() {
+fn deleted_twins_event_backlog_is_limited_but_a_report_is_still_admitted() {
     let (mut bench, mut node) = start(CAP_BYTES);
     let refuse_device = node.refuse_device.take();
     bench.report("typo", "v", 1).unwrap();
@@ -172,7 +172,7 @@ fn detaching_a_refused_device_frees_its_backlog_even_before_the_refusal() {
 }
 
 #[test]
-fn a_forgotten_device_that_returns_loses_no_report_in_a_restart() {
+fn report_of_a_device_that_was_removed_and_added_again_survives_a_restart() {
     let (mut bench, mut node) = start(CAP_BYTES);
     bench.report("foreign", "v", 1).unwrap();
     bench.drain(&mut node);
@@ -202,7 +202,7 @@ fn thousands_of_unknown_ids_take_bounded_memory() {
 }
 
 #[test]
-fn attached_but_refused_devices_are_evicted_only_for_new_devices() {
+fn full_device_table_evicts_an_unregistered_device_to_admit_a_new_one() {
     let (mut bench, mut node) = start(CAP_BYTES);
     for number in 0..TWINS_MAX {
         bench.core.attach(&id(&format!("typo-{number}")), bench.now).unwrap();

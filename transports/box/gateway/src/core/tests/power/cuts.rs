@@ -78,7 +78,7 @@ fn cut_everywhere(accounts: bool) {
 }
 
 #[test]
-fn power_cut_at_any_disk_call_loses_and_duplicates_nothing() {
+fn power_cuts_at_sampled_disk_calls_lose_and_duplicate_nothing() {
     cut_everywhere(false);
 }
 
