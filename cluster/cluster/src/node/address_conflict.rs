@@ -75,8 +75,8 @@ impl NodeHandle {
             .then(|| AddressConflict::InPlaceOf(displaced.into_iter().map(|member| member.name).collect()))
     }
 
-    /// Whether this node is empty, and another cluster treats it as a member. Such a node knows none of that cluster's
-    /// devices, and must not tell them that they are unknown.
+    /// Whether this node has no twins, and another cluster treats it as a member. In that case the node knows none of
+    /// that cluster's devices, and must not refuse them as unknown.
     pub fn is_mistaken_for_member(&self) -> bool {
         matches!(self.address_conflict(), Some(AddressConflict::Callers { is_empty: true, .. }))
     }

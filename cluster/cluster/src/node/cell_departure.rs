@@ -32,8 +32,9 @@ impl NodeHandle {
     pub(super) async fn leave_cell(&self, cell: CellId) -> Result<(), Refusal> {
         let request = MemberRequest::Fence(cell, self.membership.own.replica);
         let ask = || timeout(CELL_HEALTH_TIMEOUT, self.ask_leader::<LogId>(cell, &request));
-        // The replica runs until the first response, since it may still be a voter. Only a fence obtained after the
-        // replica has stopped covers all its votes and acknowledgements.
+        // Ask twice. The replica keeps running until the first response, since it may still be a voter. The second
+        // response gives the fence: only a fence obtained after the replica has stopped covers all its votes and
+        // acknowledgements.
         ask().await.map_err(|_| owner_changed())??;
         self.stop_cell(cell).await;
         let fence = ask().await.map_err(|_| owner_changed())??;
@@ -71,7 +72,8 @@ impl NodeHandle {
         }
     }
 
-    /// The file name includes the replica id, because a node that rejoins the cluster is a new replica.
+    /// The path of a cell's fence file; `None` on a standalone node. The file name includes the replica id, because a
+    /// node that rejoins the cluster is a new replica.
     fn fence_path(&self, cell: CellId) -> Option<PathBuf> {
         Some(self.options.peers.as_ref()?.data_dir.join(format!("cell-{cell}-{}.fence", self.membership.own.replica)))
     }

@@ -99,8 +99,9 @@ impl NodeHandle {
         }
         if row.voters.contains(&me) {
             if self.further_cell(row.cell).is_none() && self.cell_recovery().may_start(row.cell, recoveries).await {
-                // The registry must be durable first. Otherwise a power cut could lose this replica move, and the node
-                // would not restart the replica, whose vote may be needed.
+                // Make the local registry durable before starting a new replica. Otherwise a power cut could lose the
+                // row that assigns the replica to this node, and the node would not restart the replica, whose vote may
+                // be needed.
                 if row.has_other_voters
                     && !self.stored_groups().contains(&row.cell)
                     && self.make_registry_durable().await.is_err()

@@ -44,7 +44,8 @@ impl NodeHandle {
         self.cell_silence(cell) >= CELL_DOWN_AFTER
     }
 
-    /// Awaits a request to a cell, however long a healthy cell takes. `None`: the cell is down, or went down meanwhile, and the request was dropped.
+    /// Awaits a request to a cell, without a timeout while the cell is up. Drops the request and returns `None` if the
+    /// cell is down, or goes down meanwhile.
     pub async fn unless_cell_is_down<T>(&self, cell: CellId, request: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

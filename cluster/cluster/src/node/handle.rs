@@ -86,8 +86,8 @@ impl NodeHandle {
         CellHandle::new(self.first.clone(), self.clone())
     }
 
-    /// Whether this node has a usable replica of the cell: one that is not still being transferred, or outdated by a
-    /// replica move.
+    /// Whether this node has a usable replica of the cell. A replica is not usable while it is still being copied to
+    /// this node, or after it has been moved to another node.
     pub fn has_replica_of(&self, cell: CellId) -> bool {
         self.cell(cell).is_some() && !self.leaders.lock().contains_key(&cell)
     }

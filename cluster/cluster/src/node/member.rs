@@ -46,14 +46,14 @@ impl NodeHandle {
         }
     }
 
-    /// How long this node has led the first cell without a commit, once that counts as a stall. No other node could
-    /// take over in that time. Does not depend on the threads that commit.
+    /// How long this node has led the first cell without a commit; `None` until that counts as a stall. Measured on
+    /// Raft's threads, so it works even if the threads that commit are blocked.
     pub fn standstill(&self) -> Option<std::time::Duration> {
         *self.membership.standstill.lock()
     }
 
-    /// The stalled further cells that this node leads: each cell's name, and its time without a commit. Does not depend
-    /// on the threads that commit. Excludes cells that have lost their majority.
+    /// The stalled further cells that this node leads: each cell's name, and its time without a commit. Works even if
+    /// the threads that commit are blocked. Excludes cells that have lost their majority.
     pub fn stalled_cells(&self) -> Vec<(String, std::time::Duration)> {
         let stalled = self.membership.stalled_cells.lock().clone();
         stalled
@@ -73,7 +73,7 @@ impl NodeHandle {
         self.membership.this_node()
     }
 
-    /// Sets the handler for connections that standbys open to this node's REST.
+    /// Sets the handler for REST connections that standbys forward to this node.
     pub fn on_forwarded(&self, serve: OnForwarded) {
         if let Some(peers) = &self.peers {
             peers.on_forwarded(serve);

@@ -51,7 +51,7 @@ pub(crate) async fn migrate(
         peers: None,
     })
     .await?;
-    // The sender lives as long as `old`.
+    // `wait_for` cannot fail, because each directory owns the sender of its `readiness` channel.
     let _ = old.readiness().wait_for(|ready| *ready).await;
     let _ = directory.readiness().wait_for(|ready| *ready).await;
     let copied = retry_while_disk_is_full(&storage.budgets(), || copy(&reader, directory)).await;

@@ -38,13 +38,13 @@ pub(crate) enum MemberRequest {
     Standing(CellId),
     /// Asks any node whether this group was removed or abandoned.
     GivenUp(CellId),
-    /// Tells the first cell's leader that the first of these groups was recovered as the second, with version floors in
-    /// this span.
+    /// Tells the first cell's leader that an old group (first field) was recovered as a new group (second field). The
+    /// last field is the span of the new group's version floors, in units of `LINEAGE_SPAN`.
     Recovered(CellId, CellId, u64),
     /// Asks the first cell's leader to grant claims to these twin ids, for these sites of a further cell.
     Claims(CellId, Vec<(TwinId, SiteId)>),
-    /// Asks a cell's leader which of these ids have no twin in its cell. From then on, the cell creates no twin for
-    /// such an id under a claim up to the given number.
+    /// Asks a cell's leader which of these ids have no twin in its cell. The cell also voids each id's claims up to the
+    /// given claim number, and creates no more twins under them.
     Free(CellId, Vec<(TwinId, Option<u64>)>),
     /// Asks the first cell's leader to place a new site in this cell.
     Place(SiteId, CellId),

@@ -15,7 +15,8 @@ use super::peer_requests::{MemberRequest, encode_response};
 use crate::limits::{PEER_REQUEST_TIMEOUT, SILENT_AFTER};
 use crate::node::routing::NodeRole;
 
-/// Encoded like a variant of [`MemberRequest`], but a type of its own so that it cannot nest. Earlier releases answer [`Refusal::Invalid`].
+/// A request to relay a [`MemberRequest`]. Encoded like one of its variants, but a separate type, so that relay
+/// requests cannot nest. Earlier releases answer [`Refusal::Invalid`].
 #[derive(Serialize, Deserialize)]
 pub(super) enum RelayRequest<R> {
     /// Forwards this request to the leader of this cell.
@@ -46,7 +47,7 @@ impl NodeHandle {
         None
     }
 
-    /// Has a node stopped sending its periodic reports? A request to it would wait for a timeout.
+    /// Whether a node has stopped sending its periodic reports. A request to that node would only time out.
     pub(super) fn is_node_silent(&self, node: ReplicaId) -> bool {
         let silence = self.peers.as_ref().and_then(|peers| peers.silences().remove(&node));
         silence.is_some_and(|silence| silence >= SILENT_AFTER)

@@ -204,7 +204,7 @@ impl NodeHandle {
         })
         .await
         .map_err(StartError::Founding)?;
-        // The sender lives as long as this handle.
+        // `wait_for` cannot fail, because this handle keeps the channel's sender alive.
         let _ = self.first_cell().roles().wait_for(NodeRole::is_active).await;
         Ok(())
     }
@@ -267,7 +267,7 @@ impl NodeHandle {
     }
 }
 
-/// Refuses to start in a zone outside the one that any of this node's cells must stay within.
+/// Fails if this node replicates a cell that is confined to a zone, and the node's own zone is outside that zone.
 fn check_zone(registry: &CellDirectory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
     let zone = zone.map_or("", Zone::as_str);
     let cells = registry.cells().map_err(|error| StartError::group("registry", error))?;
@@ -287,8 +287,8 @@ fn bind_peers(
     bound.transpose().map_err(|error| StartError::group("peers", error))
 }
 
-/// Starts serving other nodes. If this node could lead without them, first checks their lineages. Returns whether it
-/// checked.
+/// Starts serving other nodes. If this node could become leader without their votes, also checks its lineage against
+/// theirs. Returns whether that check ran.
 async fn start_peer_links(
     peers: &PeerLinks,
     registry: &CellDirectory,

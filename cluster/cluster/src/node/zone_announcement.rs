@@ -9,7 +9,8 @@ use crate::node::routing::NodeRole;
 use crate::node::zones::Zone;
 
 impl NodeHandle {
-    /// Keeps this node's zone in its row of the registry. A leader of an earlier release drops the zone whenever it writes that row.
+    /// Keeps this node's zone recorded in its row of the registry. Checks periodically, because a leader of an earlier
+    /// release drops the zone whenever it writes that row.
     pub(crate) async fn announce_zone(self) {
         let node = &self;
         let me = node.membership.own.replica;
@@ -34,8 +35,8 @@ impl NodeHandle {
             if let Some(Err(refusal)) = node.stop.run_until_cancelled(tell).await {
                 tracing::debug!(%refusal, "failed to register this node's zone (--zone) with the cluster");
             }
-            // An empty zone cannot be dropped, so the task can end. It first waits until the local registry has caught
-            // up, since a stale replica may lack a zone that this node had earlier.
+            // A node without a zone has nothing that an earlier release could drop, so the task can end. It first waits
+            // until the local registry has caught up, since a stale replica may lack a zone that this node had earlier.
             let is_settled = is_noted && zone.is_empty() && self.first_cell().staleness().is_some();
             if is_settled || !self.first_cell().pause(CELLS_LOOK_INTERVAL).await {
                 return;

@@ -101,7 +101,8 @@ impl RegistryHandle {
         }
         let within = within.map_or("", Zone::as_str);
         let voters = self.voters_near(near, within).await?;
-        // Validate before the irreversible steps, so that a refused request still allows a downgrade.
+        // Validate before the irreversible steps below, so that after a refused request the nodes can still be
+        // downgraded.
         self.node.registry.new_cell(name.to_owned(), voters.clone())?;
         if !within.is_empty() {
             // An earlier release would drop the restriction from the cell's row.
@@ -183,7 +184,7 @@ impl RegistryHandle {
         self.node.registry.remove_cell(name).await
     }
 
-    /// The nodes within a zone as candidates for a vote in a further cell, with their names.
+    /// Lists the nodes within a zone, with their names, as candidates to become voters of a further cell.
     pub(crate) fn candidates(&self, within: &str) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
         let cells = self.node.registry.cells()?;
         let nodes = self.node.registry.node_table().nodes()?;

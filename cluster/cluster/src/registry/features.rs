@@ -42,7 +42,8 @@ impl RegistryHandle {
         self.node.ask_leader(FIRST_CELL, &MemberRequest::EnableFeature(feature.name().to_owned())).await?
     }
 
-    /// Commits the first use of a named feature. Runs on the registry's leader, under the lock that joining nodes take.
+    /// Commits the first use of a named feature. Runs on the registry's leader, under the write lock, so that no node
+    /// without the feature can join between the check and the commit.
     pub(crate) async fn enable_feature(&self, name: &str) -> Result<(), FeatureError> {
         let feature =
             self.node.options.features.supported().find(|feature| feature.name() == name).ok_or_else(owner_changed)?;
@@ -58,7 +59,8 @@ impl RegistryHandle {
         }
     }
 
-    /// The format of the rows in a backup. A backup has one cell, so only named features raise it.
+    /// The state format of the rows in a backup. Further cells do not raise it, because a backup merges all cells into
+    /// one. Named features that are in use do.
     pub fn backup_format(&self) -> Result<u32, Refusal> {
         Ok(if self.node.registry.node_table().features_in_use()?.is_empty() {
             FORMAT_VERSION

@@ -114,7 +114,8 @@ impl RegistryHandle {
         self.node.registry.token_store().has_had_tokens()
     }
 
-    /// The author that histories name for the admin token, policy or person of this name. A person's name is never valid for a token.
+    /// Builds the author that a history records for the admin token, policy or person with this name. A name that is
+    /// not a valid token name belongs to a person.
     pub fn author(&self, name: &str) -> Author {
         if !name.is_empty() && TokenName::new(name).is_err() {
             return Author { person: Some(name.into()), ..Author::default() };

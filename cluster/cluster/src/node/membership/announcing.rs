@@ -20,14 +20,15 @@ use crate::node::routing::NodeRole;
 
 /// The cluster's answer to a member's announcement.
 enum AnnouncementAnswer {
-    /// Nothing is wrong.
+    /// The node was not told that it has been removed.
     Well,
     /// The node is no longer a member.
     Removed(String),
 }
 
 impl Membership {
-    /// Runs until the node stops, is removed from the cluster, or finds that another process runs with its identity.
+    /// Announces this node's name and addresses, and checks its membership, whenever needed. Runs until the node stops,
+    /// is removed from the cluster, or finds that another process runs with its identity.
     pub(crate) async fn announce(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -127,8 +128,8 @@ impl Membership {
             (answer, _) = ask(&peer, &options.tls, &request, unanswered).await?;
         }
         match answer {
-            // Only this incarnation of the cluster can remove the node. A restored backup or a recovered node may be
-            // running at a member's address.
+            // Accept a removal only from this node's own cluster incarnation. Another incarnation, such as a restored
+            // backup or a recovered node, may be running at a member's address.
             JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(AnnouncementAnswer::Removed(why)),
             JoinAnswer::Refused { why } => Err(JoinError::Refused(why)),
             JoinAnswer::Member { joined, .. } => {

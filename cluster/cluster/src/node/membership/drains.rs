@@ -70,7 +70,8 @@ impl Membership {
             if is_drained && has_leader {
                 raft.runtime_config().elect(false);
             } else if is_held_back {
-                // A leader has responded since the start, so no other lineage forbids this node to stand for election.
+                // Elections may be enabled again: a leader has responded since this node started, which shows that its
+                // lineage is still valid.
                 raft.runtime_config().elect(true);
             }
             is_held_back = is_drained && has_leader;

@@ -30,8 +30,8 @@ use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 /// The requirement for the node that takes over leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SuccessorRequirement {
-    /// Any voter, preferably not a drained one. Used by a stopping node: if the whole cluster is stopping, no learner
-    /// may be left with a vote that was meant to be temporary.
+    /// Any voter, preferably not a drained one. Used by a stopping node, which must not promote a learner: if the whole
+    /// cluster is stopping, the learner would keep a vote that was meant to be temporary.
     Voter,
     /// Any node that is not drained.
     NotDrained,
@@ -82,11 +82,11 @@ impl Membership {
         join_all(leads.iter().map(hand_over)).await
     }
 
-    /// Records a replica of the first cell as preferred, and waits until it has flushed that entry.
+    /// Records a replica of the first cell as its preferred leader, and waits until that replica has flushed the entry.
     ///
-    /// Recent heartbeats may be from before a restart, and openraft's target accepts a transfer only if its flushed log
-    /// matches the leader's. A transfer cannot be cancelled: if the target does not accept it, any node may win the
-    /// election.
+    /// The wait shows that the replica can accept a leadership transfer. Recent heartbeats may be from before a
+    /// restart, and in openraft the target accepts a transfer only if its flushed log matches the leader's. A transfer
+    /// cannot be cancelled: if the target does not accept it, any node may win the election.
     pub(super) async fn record_preferred(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
         self.successor(raft, SuccessorRequirement::Is(replica))?;
         let before = raft.metrics().borrow_watched().last_log_index;
@@ -128,7 +128,8 @@ impl Membership {
         }
     }
 
-    /// Whether the node's disk is so much slower than another's that it would hand any leadership over again.
+    /// Whether the node's disk is so much slower than another node's that, if it became leader, it would transfer
+    /// leadership again.
     pub(crate) fn has_slow_disk(&self, replica: ReplicaId) -> bool {
         let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(self.own.replica, self.condition.get());

@@ -20,7 +20,7 @@ const PREFIX: &str = "twj.";
 /// Maximum length of a join token, which includes the CA certificate.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// The token that a new node is given in a file; a secret until it is used.
+/// The token with which a new node joins the cluster, passed to it in a file. Must be kept secret until it is used.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The single-use secret that lets a node join.

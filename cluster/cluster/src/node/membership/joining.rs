@@ -73,7 +73,8 @@ pub struct RenewedIdentity {
 pub enum JoinAnswer {
     /// The node is a member.
     Member {
-        /// The facts that the node needs before it has rows.
+        /// The node's replica id, and the cluster's incarnation and members, which the node needs until its replica has
+        /// rows.
         joined: JoinedCluster,
         /// Files that every node keeps in its data directory (those of the CA), as names and contents.
         files: Vec<(String, String)>,
@@ -196,7 +197,8 @@ impl JoinHandler {
         (key, from): ([u8; 32], SocketAddr),
         request: JoinRequest,
     ) -> JoinAnswer {
-        // Note the peer's new address even without a leader, which would otherwise replicate it to all nodes.
+        // Record the peer's address on every node that it contacts. Without a leader, a changed address is not
+        // replicated through the registry.
         membership.roster.note_peer_address(key, &request.peer);
         match membership.route.role() {
             NodeRole::Active => {}

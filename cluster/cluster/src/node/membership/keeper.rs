@@ -132,7 +132,7 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         let others = raft.voters.iter().copied().filter(|voter| *voter != row.replica);
         return Some(MembershipStep::Voters(others.chain([new.replica]).collect()));
     }
-    // Current voters keep their votes, and learners that have caught up fill the rest. The leader is always a voter.
+    // Existing voters keep their votes, and learners that have caught up become voters, up to `VOTERS_MAX`.
     let mut voters: BTreeSet<ReplicaId> = raft.voters.intersection(&wanted).copied().collect();
     let is_due = |row: &&NodeRow| raft.current.contains(&row.replica) && row.replaces.is_none();
     for row in nodes.iter().map(|(_, row)| row).filter(is_due) {
@@ -141,8 +141,8 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         }
     }
     if voters.len() < VOTERS_MAX {
-        // With two nodes, the leader is the only voter and the other is a learner. With more, the voters stay
-        // unchanged, even a removed node, until three nodes are ready to vote.
+        // Too few nodes are ready to vote. With fewer than three nodes, the leader is the only voter. With three or
+        // more, the voters stay unchanged, even if one is a removed node, until three nodes are ready.
         let are_few = nodes.iter().filter(|(_, row)| row.replaces.is_none()).count() < VOTERS_MAX;
         voters = if are_few || raft.voters.len() <= 1 { BTreeSet::from([raft.me]) } else { raft.voters.clone() };
     }
@@ -332,7 +332,7 @@ mod tests {
         let gone = Some(MembershipStep::Replaced(NodeId::new(3)));
         assert_eq!(next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2, 4])), gone);
         let nodes = [node(1, None), node(2, None), node(4, None)];
-        // The replacement may be lagging by then.
+        // The replaced node is removed even if its replacement is lagging by now.
         assert_eq!(
             next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2])),
             Some(MembershipStep::Forget([30].into()))
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn voter_count_falls_only_if_fewer_than_three_nodes_remain() {
-        // The third was removed, and the fourth has not caught up.
+        // Node 3 was removed, and node 4 has not caught up.
         let nodes = [node(1, None), node(2, None), node(4, None)];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));

@@ -61,7 +61,8 @@ pub enum LineageMismatch {
     },
 }
 
-/// Judges one node's response; `None` if that response alone decides nothing.
+/// Decides from one peer's lineage whether this node may take part; `None` if that response alone decides nothing.
+/// `own` is this node's lineage, and `is_recovered` is whether this node was just recovered.
 fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Option<Result<(), LineageMismatch>> {
     let PeerPresence { lineage: theirs, leads } = other;
     if theirs > own {
@@ -73,7 +74,7 @@ fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Optio
     (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
 }
 
-/// Responses that count only after all nodes have been asked.
+/// The peers' responses that can decide the lineage check only after all peers have been asked.
 #[derive(Debug, Default)]
 struct LineageAnswers {
     later: Option<LineageMismatch>,
@@ -100,8 +101,8 @@ impl LineageAnswers {
         None
     }
 
-    /// The verdict if no leader responded. Neither the recovered rows nor the responses show which nodes vote, so each
-    /// counts as a voter.
+    /// The verdict if no leader responded. Neither the recovered rows nor the responses show which nodes of the old
+    /// cluster vote, so each one that responded counts as a voter.
     fn verdict(self) -> Result<(), LineageMismatch> {
         match self.later {
             Some(why) => Err(why),

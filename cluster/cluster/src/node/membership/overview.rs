@@ -115,10 +115,11 @@ pub struct NodeView {
     pub draining: Option<bool>,
     /// The number of log entries that the node lacks. Known only to the active node.
     pub lag_entries: Option<u64>,
-    /// The node has everything that was committed this long ago; `None` if unknown.
+    /// The replication lag in time: the node has every entry that was committed at least this long ago. `None` if
+    /// unknown.
     pub lag: Option<Duration>,
-    /// Whether the voters that respond and have caught up are not a majority without this voter. Known only to the
-    /// active node.
+    /// Whether the cluster needs this voter: without it, the voters that respond and have caught up are not a majority.
+    /// Known only to the active node.
     pub needed: Option<bool>,
 }
 

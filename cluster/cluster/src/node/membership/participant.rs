@@ -40,7 +40,7 @@ pub(crate) struct Membership {
     pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
     /// Set to the reason when this node must stop, because the cluster continues without it.
     pub(super) given_up: watch::Sender<Option<NodeStopReason>>,
-    /// Caches the peer address of a running node that has a copy of this node's data directory, if any.
+    /// Caches the result of `copied`: the peer address of another running process with this node's key, if any.
     pub(super) original: OnceCell<Option<String>>,
     pub(super) stop: CancellationToken,
 }

@@ -27,8 +27,8 @@ pub struct PeersOptions {
     pub joined: Option<JoinedCluster>,
     /// The files that this node gives to nodes that join.
     pub files: SharedFiles,
-    /// This node keeps secrets sealed, and so must those that join.
+    /// Whether this node encrypts stored secrets with a state key. If so, nodes that join must too.
     pub seals: bool,
-    /// This node encrypts all that it stores, and so must those that join.
+    /// Whether this node encrypts all stored data. If so, nodes that join must too.
     pub encrypts: bool,
 }

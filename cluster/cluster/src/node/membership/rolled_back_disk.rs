@@ -25,14 +25,15 @@ use crate::limits::LINEAGE_ASK_INTERVAL;
 const LOG_METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Asks the other nodes what this node has acknowledged in the first cell, and fails if its log lacks any of that.
-    /// Returns `true` if all have responded.
+    /// Asks the other nodes for the highest log index that this node has acknowledged in the first cell, and fails if
+    /// its log ends before that index. Returns `true` if all have responded.
     pub(super) async fn check_not_rolled_back(&self, raft: &Raft) -> Result<bool, NodeStopReason> {
         let Some(peers) = &self.own.peers else { return Ok(true) };
         self.check_not_rolled_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
     }
 
-    /// Asks `others`, which replicate the cell of `group`, what this node has acknowledged there. Returns `true` if all have answered.
+    /// Runs the rollback check for the cell of `group`, by asking the nodes in `others`, which replicate that cell.
+    /// Returns `true` if all have responded.
     async fn check_not_rolled_back_in(
         &self,
         group: &GroupPeers,

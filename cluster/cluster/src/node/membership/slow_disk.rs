@@ -14,7 +14,8 @@ use crate::limits::{
     ROUNDS_LOOK_INTERVAL, ROUNDS_SAMPLES_MIN, ROUNDS_WINDOW, SLOW_DISK_PENALTY, SLOW_ROUND_MIN, SLOWER_TIMES,
 };
 
-/// A long write counts as one sample for each interval that it lasted, up to `ROUNDS_SAMPLES_MIN` divided by this number.
+/// Limits the weight of a long log write. It counts as one sample for each interval that it lasted, but as at most
+/// `ROUNDS_SAMPLES_MIN / LONG_ROUND_PART` samples.
 const LONG_ROUND_PART: usize = 3;
 
 /// Whether a disk with the typical write latency `own` is too slow to lead, compared with another node's latency
@@ -29,7 +30,7 @@ pub(super) struct LogWriteLatencies {
     /// The total number of writes at the last sample. `took` is their total duration.
     rounds: u64,
     took: Duration,
-    /// The samples that saw a write: each has its time, and the mean latency of its writes.
+    /// The samples of the intervals that had a write: each has its time, and the mean latency of its writes.
     looks: VecDeque<(Duration, Duration)>,
     /// The median of the samples.
     usual: Option<Duration>,

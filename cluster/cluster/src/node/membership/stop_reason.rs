@@ -45,7 +45,9 @@ impl Membership {
         self.given_up.subscribe()
     }
 
-    /// Stops a node whose disk lacks acknowledged entries. A copy of a running node lacks them too, and must not rejoin in its place.
+    /// Stops this node because its disk lacks acknowledged entries. A node that was started on a copy of a running
+    /// node's data directory lacks them too. It stops as `Copied` instead, so that it does not rejoin in place of the
+    /// original.
     pub(super) async fn stop_as_rolled_back(&self, set_back: NodeStopReason) {
         self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
     }

@@ -2,11 +2,11 @@
 //! the first cell of a new cluster, whose operator may add further cells.
 //!
 //! Twin ids and site ids are unique across the cluster, and so are the keys of their rows. Rows that only record
-//! placement are left out. The rows of different cells arrive interleaved, and the last row for a key wins. So one
-//! cell's deletion of a twin can arrive after the rows of the id's next twin in another cell. The merger records such
-//! keys, which are read again from all cells at the end.
+//! placement are left out. The rows of different cells arrive interleaved, and the last row for a key wins. So if a
+//! twin is deleted in one cell and recreated in another, the deletion can arrive after the new twin's rows. The merger
+//! records the keys that this may affect, and they are read again from all cells at the end.
 //!
-//! **Invariant:** versions never go back: each slot gets the highest floor that any cell has for it.
+//! **Invariant:** versions never go back: each home slot gets the highest version floor that any cell has for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +101,8 @@ impl CellMerger {
     fn site_elsewhere(&self, from: CellId, row: &BackupRow) -> Result<Option<SiteId>, RecoveryError> {
         let row_type = RowType::of(row.family, &row.key)?;
         let site = match row_type.owner {
-            // A cancelled move deletes the blocks that it has copied.
+            // A deleted series block does not mean that the site was recreated: a cancelled move deletes the blocks
+            // that it has copied.
             _ if *row_type == RowType::SERIES_BLOCK => return Ok(None),
             RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key) => row_type.site_of(&row.key)?,
             _ if row.family == Family::Site => site::decode(&row.key)?,
@@ -182,7 +183,7 @@ impl CellMerger {
             (RowOwner::Site(SiteLocator::NumberedKey(_)), _) => {
                 cell_of(&row_type.site_of(key)?).is_none_or(|cell| cell == from)
             }
-            // The registry keeps a stub of such a row for a site of a further cell.
+            // Skip the first cell's row if its site is in a further cell: that row is only the registry's stub.
             (RowOwner::Site(SiteLocator::Value), Some(value)) => {
                 from != FIRST_CELL || cell_of(&site_in_value(row_type, value)?).is_none_or(|cell| cell == from)
             }

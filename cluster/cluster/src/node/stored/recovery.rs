@@ -3,15 +3,18 @@
 //!
 //! [`twin_core::recovery`] describes the effect on a twin. This module raises the other counters:
 //!
-//! - the cell's lineage and the sites' epochs, which together order all owners, so that gateways ignore the old
-//!   cluster;
-//! - the floors of all home slots, even of those that had none, because twins may have been created after the backup.
+//! - the cell's lineage and the sites' epochs. Gateways compare these to tell a newer leader from an older one, and so
+//!   ignore the old cluster;
+//! - the version floor of every home slot, even if the backup has no row for the slot, because the old cluster may have
+//!   created twins there after the backup.
 //!
-//! A site that was deleted during the backup may have rows in it but no site row, because the cell's rows are read
-//! before the directory's. The new lineage gets such a site as being deleted, and its first node finishes the deletion.
+//! A site that was deleted during the backup may have rows in the backup but no site row, because the cell's rows are
+//! read before the directory's. The conversion adds a site row that is marked as being deleted, and the new cluster's
+//! first node finishes the deletion.
 //!
 //! Sites, gateways and their keys, and admin tokens are otherwise unchanged. **A gateway or token that was revoked
-//! after the backup is valid again, and one that was added after it is unknown.** Only the operator can correct this.
+//! after the backup is valid again, and one that was added after the backup is unknown.** Only the operator can correct
+//! this.
 
 use std::collections::BTreeSet;
 
@@ -261,7 +264,7 @@ impl LineageRecovery {
     /// Returns site rows, marked as being deleted, for the sites that were deleted after their cell was read. Call
     /// after all of the directory's rows were passed.
     pub fn vanished_sites(&self) -> impl Iterator<Item = (Family, Bytes, Bytes)> {
-        // The floor is at least the site's last epoch, since the site's deletion raised it to that.
+        // `site_epoch_floor` is at least the site's last epoch, because deleting a site raises the floor to its epoch.
         let row =
             SiteRow { deleting: true, epoch: self.site_epoch_floor, ..SiteRow::new(EnrolmentPolicy::default(), 0) };
         let row = encode(&row);

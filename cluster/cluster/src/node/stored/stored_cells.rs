@@ -30,8 +30,8 @@ pub struct StoredCells {
     copies: BTreeMap<CellId, OfflineCellCopy>,
     /// For each site, the cell whose rows are used, and the site's row in that cell.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
-    /// The numbers that the surviving registry has assigned, by row type. Higher numbers will be assigned again, so
-    /// rows under them are dropped.
+    /// The numbers of the surviving registry's numbered rows, with their row types. A site's rows that are keyed by any
+    /// other number are dropped, because the new cluster may assign that number again.
     numbers: BTreeSet<(&'static str, u64)>,
     first: CellRow,
 }
@@ -148,13 +148,14 @@ impl StoredCells {
 }
 
 record! {
-    /// The leading field of a registry row whose number keys rows of sites.
+    /// The leading field of a numbered registry row. Rows of sites refer to that row by having its number in their
+    /// keys.
     struct NumberedRow {
         number: u64,
     }
 }
 
-/// The numbers of all registry rows under which sites may have rows.
+/// Collects the numbers of all numbered registry rows that rows of sites may refer to, with their row types.
 fn parent_numbers(registry: &OfflineCellCopy) -> Result<BTreeSet<(&'static str, u64)>, RecoveryError> {
     let mut numbers = BTreeSet::new();
     for row_type in RowType::ALL {

@@ -123,7 +123,7 @@ pub(crate) enum OwnerId {
     Device(TwinId),
     /// A site.
     Site(SiteId),
-    /// A site, under the number of a registry row of the type `parent`.
+    /// A site. The row's key also has the number of a registry row of the type `parent`.
     NumberedSite { parent: &'static RowType, number: u64, site: SiteId },
     /// The cluster. Only the first cell's copy of the row is kept.
     Registry,

@@ -196,7 +196,8 @@ impl AutoPlacement {
     }
 }
 
-/// Whether a survey was taken before one of these cells existed, or had a leader that had measured its voters.
+/// Whether a survey has no leader-to-voter round-trip time for one of `cells`: the cell did not exist yet, had no
+/// leader, or its leader had not measured another voter.
 fn lacks_a_cell(distances: &[CellRoundTrips], cells: &[CellId]) -> bool {
     !cells.iter().all(|cell| distances.iter().any(|distance| distance.cell == *cell && distance.to_voter.is_some()))
 }

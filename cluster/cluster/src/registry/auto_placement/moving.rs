@@ -116,8 +116,8 @@ impl AutoPlacement {
         Ok(AutoMoveAnswer::Begun)
     }
 
-    /// The reason that leaders may be away from their usual nodes, if any: an offline or drained node, or a cell that
-    /// is short of a voter.
+    /// Describes why the cluster is unstable, if it is: a node is offline or drained, or a cell is short of a voter.
+    /// Leaders may then be on other nodes than usual, so measured distances are unreliable.
     async fn instability(&self) -> Result<Option<String>, Refusal> {
         let view = self.cell.registry().overview_of_all_cells().await?;
         let absent = view.nodes.iter().find_map(|node| match node.state {

@@ -51,8 +51,8 @@ impl AutoPlacement {
         );
     }
 
-    /// Chooses a move for a new site that cannot reach this node. Only new sites move: any other has reached its cell
-    /// before, and a fault of this node's port would otherwise move all sites away.
+    /// Chooses a move for a new site whose gateways cannot reach this node. Only new sites move: an older site has
+    /// reached its cell before, and a fault of this node's port would otherwise move all sites away.
     fn wanted_for_blocked_site(&self) -> Option<AutoMoveRequest> {
         let now = self.cell.node.clock.monotonic();
         let blocked: Vec<_> = {

@@ -117,7 +117,8 @@ impl CellRecovery {
             }
             return true;
         }
-        // A recovered group starts with one voter, whose reads need no quorum round. With more voters, they do.
+        // A recovered group starts with one voter, whose reads need no quorum round. Once the row has more voters,
+        // reads must confirm leadership with a quorum.
         if let Some(part) = self.node.further_cell(row.cell).filter(|_| row.voters.len() > 1) {
             let _where_it_leads = part.directory.node_table().others_may_lead();
         }

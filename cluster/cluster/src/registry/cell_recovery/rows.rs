@@ -1,10 +1,10 @@
 //! Selects the rows of a surviving replica for the recovered cell, and raises their counters.
 //!
-//! The replica may lack the cell's last entries, so the registry decides. It keeps the sites that the registry places
-//! in the cell, and the twins whose ids those sites have claimed.
+//! The replica may lack the cell's last entries, so the registry decides which rows are kept: those of the sites that
+//! it places in the cell, and of the twins whose ids those sites have claimed.
 //!
-//! **Invariant:** versions never go back. Twins and floors get a span of numbers above every span that any cell has
-//! had, since the data that the replica lacks may have come from any cell.
+//! **Invariant:** versions never go back. Twins and version floors are raised into a span (a range of `LINEAGE_SPAN`
+//! numbers) above every span that any cell has used, since the data that the replica lacks may have come from any cell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,8 +47,8 @@ enum RowRecoveryError {
     Refused(#[from] Refusal),
 }
 
-/// The replica's row of a site, if it has the same epoch as the registry's row `stub`. A row with another epoch is from
-/// another stay of the site in this cell.
+/// The replica's row of a site, if it has the same epoch as the registry's row `stub`. A row with another epoch dates
+/// from another period in which the site was in this cell.
 pub(super) fn has_site(
     copy: &OfflineCellCopy,
     site: &SiteId,
@@ -121,9 +121,10 @@ impl SurvivingCopy {
         (0..HOME_SLOTS).filter_map(HomeSlot::new).map(slot).collect()
     }
 
-    /// Returns by how many spans twins are raised, and the span of the new floors.
+    /// Returns the number of spans by which the twins' counters are raised, and the span of the new version floors.
     fn spans(&self) -> Result<(u64, u64), RowRecoveryError> {
-        // A restore raises all floors of the first cell, and the registry notes each recovery of another one.
+        // Find the highest span in use. `highest_span` covers earlier recoveries of further cells, and the first cell's
+        // floors cover restores.
         let mut top = self.registry.cluster()?.highest_span;
         for slot in (0..HOME_SLOTS).filter_map(HomeSlot::new) {
             let row: Option<HomeSlotRow> = self.registry.get(Family::HomeSlot, &home_slot::key(slot), "home slot")?;

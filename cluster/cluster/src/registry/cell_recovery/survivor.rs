@@ -47,7 +47,8 @@ impl CellRecovery {
 
     async fn copy_and_commit(&self, old: CellId, into: CellId) -> Result<(), Refusal> {
         let node = &self.node;
-        // Make the recovery durable first, so that a restart cannot run the old replica again and change its rows.
+        // Make the registry's record of the recovery durable first, so that a restart cannot run the old replica again
+        // and change its rows.
         self.node.make_registry_durable().await?;
         let group = self.start_alone(into).await?;
         let span = node.stop.run_until_cancelled(self.fill(&group, old)).await;

@@ -1,4 +1,4 @@
-//! The controller's loop, its switch and its status.
+//! The controller's loop, its balancing setting and its status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

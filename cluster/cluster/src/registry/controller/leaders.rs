@@ -46,12 +46,13 @@ fn return_to_zone(cluster: &ClusterModel) -> Option<Transfer<'_>> {
     abroad.flat_map(|cell| transfers(cluster, cell)).find(|(cell, to)| is_in_zone(cluster, cell, *to))
 }
 
-/// Evens out the leaders of further cells. A busy node may share no cell with an idle one, so this finds the shortest
-/// chain of transfers between two such nodes, and returns its last transfer. Each step leaves a shorter chain, so the
-/// process terminates.
+/// Evens out the number of further cells that each node leads. A busy node may share no cell with an idle node, so this
+/// finds the shortest chain of leadership transfers from one to the other, and returns the chain's last transfer. Each
+/// step leaves a shorter chain, so the process terminates.
 fn spread_further_cells(cluster: &ClusterModel) -> Option<Transfer<'_>> {
     let count = |node| cluster.led_by(node).count();
-    // A breadth-first search. Each entry has the count of the chain's first node, and its last node.
+    // A breadth-first search. Each entry has the number of cells that the chain's first node leads, and the chain's
+    // last node.
     let mut queue: VecDeque<_> = cluster.nodes.iter().map(|node| (count(node.replica), node.replica)).collect();
     let mut seen: BTreeSet<_> = queue.iter().copied().collect();
     while let Some((busiest, node)) = queue.pop_front() {

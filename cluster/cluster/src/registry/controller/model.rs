@@ -66,11 +66,11 @@ pub(super) struct CellModel {
     pub(super) row: CellRow,
     /// `None`: no leader responds.
     pub(super) report: Option<CellReport>,
-    /// The leader has been the same, or missing, for the settling time.
+    /// Whether the cell has had the same leader, or no leader, for `SETTLE_TIME`.
     pub(super) is_settled: bool,
-    /// A replica has been moving for too long, or its target has been unfit for the settling time.
+    /// Whether the cell's replica move has timed out, or its target has been unfit for `SETTLE_TIME`.
     pub(super) is_overdue: bool,
-    /// The target of a recently withdrawn move, which is the last choice for the next.
+    /// The target node of a recently withdrawn replica move, which the next move avoids.
     pub(super) failed_target: Option<ReplicaId>,
 }
 
@@ -93,15 +93,16 @@ impl CellModel {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterModel {
     pub(super) nodes: Vec<NodeModel>,
-    /// The first cell comes first.
+    /// All cells, beginning with the first cell.
     pub(super) cells: Vec<CellModel>,
     pub(super) preferred: Option<ReplicaId>,
     /// The feature `replica-moves` is in use.
     pub(super) moves_replicas: bool,
     pub(super) balances: bool,
-    /// The last decision about sites was a move.
+    /// Whether a rebalancing of sites is in progress. It then continues to a tighter margin than the one that started
+    /// it.
     pub(super) is_levelling: bool,
-    /// The reason why only repairs may begin.
+    /// If set, balancing is paused for this reason, and only repairs may begin.
     pub(super) pause: Option<String>,
 }
 
@@ -131,7 +132,7 @@ impl ClusterModel {
         self.further_cells().iter().filter(move |cell| cell.leader() == Some(node))
     }
 
-    /// Counts the further cells that a node will have once all moves have ended.
+    /// Counts the further cells that a node will have replicas of once all replica moves have ended.
     pub(super) fn replica_count(&self, node: ReplicaId) -> usize {
         self.further_cells().iter().filter(|cell| cell.row.wanted_voters().contains(&node)).count()
     }
@@ -139,7 +140,7 @@ impl ClusterModel {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Action {
-    /// Replaces the voters in a cell's row, if that is still as `seen`.
+    /// Replaces the voters in a cell's row, if the row still equals `seen`.
     SetVoters {
         seen: CellRow,
         voters: Vec<ReplicaId>,

@@ -60,7 +60,8 @@ impl Observer {
         let nodes = self.nodes(node, now)?;
         let cells: Vec<_> =
             rows.into_iter().zip(reports).map(|(row, report)| self.cell(row, report, &nodes, now)).collect();
-        // A move that waits for a cell which is down must not pause the others.
+        // A site move pauses balancing only while all cells respond. It could otherwise be waiting for a cell that is
+        // down, and pause balancing indefinitely.
         let moving = moving.first().filter(|_| cells.iter().all(|cell| cell.report.is_some()));
         let held = node.moves.holds.is_held().then(|| "waiting for a backup or another read of all cells".to_owned());
         Ok(ClusterModel {

@@ -24,7 +24,8 @@ fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
     if let Some(reason) = &cluster.pause {
         return Err(reason.clone());
     }
-    // During an election the counts of leaders are wrong. A cell that stays down does not stop the others.
+    // Wait for elections, during which the counts of leaders are wrong. A cell that has had no leader for the settling
+    // time no longer blocks leadership transfers in other cells.
     if cluster.cells.iter().all(|cell| cell.report.is_some() || cell.is_settled)
         && let Some(step) = leaders::next_step(cluster)
     {
@@ -34,7 +35,7 @@ fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
         return Err(format!("waiting for cell {} to report a leader and its voters", cell.name()));
     }
     let unready = cluster.nodes.iter().find_map(|node| reason_to_wait(cluster, node));
-    // A new cell comes first, because it fills a new node without copying anything.
+    // Prefer adding a cell to moving replicas, because that gives a new node work without copying anything.
     let added = if unready.is_none() { sites::add_cell(cluster) } else { None };
     if let Some(step) = added.or_else(|| replicas::even_out(cluster)) {
         return Ok(Some(step));

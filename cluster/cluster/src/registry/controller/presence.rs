@@ -1,4 +1,5 @@
-//! How long each node has been up, and whether its last outage was planned. Every node keeps this, so a new controller knows it too.
+//! Tracks how long each node has been up, and whether its last outage was planned. Every node tracks this, so that it
+//! is available on whichever node runs the controller next.
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ impl Presence {
 }
 
 impl NodeHandle {
-    /// Follows the other nodes' disk reports until this node stops.
+    /// Updates each node's `Presence` from its disk reports, until this node stops.
     pub(crate) async fn watch_presence(self) {
         let Some(peers) = &self.peers else { return };
         let me = self.membership.own.replica;

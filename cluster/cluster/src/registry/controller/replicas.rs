@@ -11,7 +11,7 @@ use crate::limits::VOTERS_MAX;
 use crate::node::zones::{is_within, nearness};
 use crate::registry::directory::CellRow;
 
-/// Ends a cell's move, or replaces a removed or lost voter. `Err`: the reason to wait.
+/// Finishes or withdraws a cell's replica move, or replaces a removed or lost voter. `Err` is the reason to wait.
 pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<Step>, String> {
     let CellRow { name, voters, .. } = &cell.row;
     if let Some(removed) = voters.iter().find(|voter| cluster.node(**voter).is_none()) {
@@ -72,7 +72,7 @@ fn end_move(cluster: &ClusterModel, cell: &CellModel, leaving: ReplicaId, target
     let waiting = || format!("copying {subject}, in place of {}", cluster.name(leaving));
     let report = cell.report.as_ref().filter(|report| !report.voters.is_empty()).ok_or_else(waiting)?;
     let voters: Vec<_> = row.voters.iter().copied().filter(|voter| report.voters.contains(voter)).collect();
-    // The target may have got its vote just before a withdrawal.
+    // Check for success first: the target may have become a voter just before the move was withdrawn.
     if voters.len() == VOTERS_MAX && voters.contains(&target) {
         Ok(set_voters(row, voters, None, format!("finishing the move of {subject}")))
     } else if leaving == target {
@@ -90,7 +90,7 @@ fn end_move(cluster: &ClusterModel, cell: &CellModel, leaving: ReplicaId, target
     }
 }
 
-/// Moves a replica from the fullest node to the emptiest, if that narrows the spread.
+/// Moves a replica from a node with many replicas to a node with at least two fewer, choosing the largest difference.
 pub(super) fn even_out(cluster: &ClusterModel) -> Option<Step> {
     let mut moves = Vec::new();
     for cell in

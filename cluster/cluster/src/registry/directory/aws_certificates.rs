@@ -125,7 +125,7 @@ impl AwsClients<'_> {
 
     /// The only existing thing that a certificate names; `None` if it names none or several, or covers its whole site.
     ///
-    /// A thing of the certificate that is `named` counts even among several.
+    /// If `named` is one of the certificate's existing things, it is returned even if there are several.
     pub(crate) fn only_thing(self, sha256: &[u8; 32], named: Option<&TwinId>) -> Result<Option<TwinId>, Refusal> {
         let Some(row) = self.aws_certificate(sha256)?.filter(|row| !row.all_things) else { return Ok(None) };
         if let Some(thing) = row.things.iter().find(|own| Some(&own.thing) == named)

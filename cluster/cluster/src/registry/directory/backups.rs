@@ -28,7 +28,7 @@ record! {
         pub at: WallTime,
         /// The lineage that the restore began.
         pub lineage: u64,
-        /// Devices keep a `desired` that is newer than the backup's.
+        /// Whether devices keep a `desired` that is newer than the backup's.
         pub holds: bool,
     }
 }

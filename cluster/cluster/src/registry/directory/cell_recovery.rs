@@ -29,8 +29,8 @@ fn superseded() -> Refusal {
 }
 
 impl SiteRow {
-    /// Returns the row after the site's cell is recovered as the group `into`. The raised epoch orders the new owners
-    /// above all earlier ones.
+    /// Returns the row after the site's cell is recovered as the group `into`. The epoch is raised, so that the new
+    /// group's leaders rank above all earlier owners of the site.
     pub(crate) fn recovered(self, into: CellId) -> Self {
         Self { cell: into, epoch: self.epoch.saturating_add(LINEAGE_SPAN), ..self }
     }
@@ -60,7 +60,8 @@ impl CellDirectory {
         writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await
     }
 
-    /// Replaces the old group with the new group, which has all rows, and floors in `span`. Idempotent.
+    /// Replaces the old group with the new group `into`, once all rows are copied to it. `span` is the span of the new
+    /// group's version floors. Idempotent.
     pub(crate) async fn replace_group(&self, old: CellId, into: CellId, span: u64) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         if self.cell_row(into)?.is_some() {

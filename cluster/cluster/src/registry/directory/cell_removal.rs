@@ -92,8 +92,8 @@ impl CellDirectory {
         Ok(row)
     }
 
-    /// Whether a group is permanently out of use, according to the local registry. A group that is newer than the local
-    /// registry is not.
+    /// Whether a group is permanently out of use, according to the local registry. Returns `false` for a group that is
+    /// too new for the local registry to know.
     pub(crate) fn is_retired(&self, group: CellId) -> Result<bool, Refusal> {
         // Read `last_cell` before the cells: a cell that is added between the two reads then has a higher number.
         let last = self.last_cell()?;

@@ -28,9 +28,9 @@ record! {
     pub struct ClaimRow {
         /// Site that claims the id.
         pub site: SiteId,
-        /// The floor at or above all numbers that the id ever had in other cells.
+        /// A version floor, at or above every version that a twin with this id ever had in other cells.
         pub floor: Floor,
-        /// Rises with each claim of any id.
+        /// The claim's number, which is higher than that of every earlier claim, for any id.
         pub number: u64 = 0,
     }
 }

@@ -37,8 +37,8 @@ record! {
         pub sha256: [u8; 32],
         /// The twin's incarnation at registration. Earlier releases accept the credentials only for this incarnation.
         pub incarnation: Incarnation,
-        /// Keys that were imported with the device from another service. Ignored if there is a certificate, beside
-        /// which earlier releases left them.
+        /// Keys that were imported with the device from another service. Ignored if the row also has a certificate, as
+        /// rows of earlier releases may.
         pub keys: Vec<Vec<u8>> = Vec::new(),
         /// Fingerprints of certificates that were imported with the device from another service.
         pub thumbprints: Vec<Vec<u8>> = Vec::new(),

@@ -1,4 +1,5 @@
-//! The decisions about claims, as pure functions of rows. The service reads the rows, holds the locks and sends the messages.
+//! The decisions about claims, as pure functions of rows. The callers read the rows, hold the locks and send the
+//! messages.
 
 #[cfg(test)]
 mod grants;
@@ -102,8 +103,8 @@ pub(crate) fn may_pass_on(asked_at: Option<u64>, now: Option<u64>) -> bool {
     asked_at.is_some() && asked_at == now
 }
 
-/// The initial floor of a new claim, before the id is freed. Includes the first cell's floor, since that cell has the
-/// floors of all deleted sites.
+/// The initial version floor of a new claim, before the id is freed. Includes the first cell's floor for the id, since
+/// that cell inherits the floors of all deleted sites.
 pub(crate) fn floor_of_new_claim(before: Option<&ClaimRow>, in_first_cell: Floor) -> Floor {
     before.map_or(Floor::default(), |claim| claim.floor).max(in_first_cell)
 }

@@ -96,7 +96,8 @@ impl TokenStore<'_> {
         let mut same = Vec::new();
         for (name, row) in self.tokens(PREFIX)? {
             let Some(of) = &row.parent else { continue };
-            // Other parents are not looked up: there may be thousands, and revoking one deletes its consoles' tokens.
+            // Do not look up the parents of other admins' console tokens: there may be thousands, and revoking a parent
+            // already deletes its console tokens.
             if row.has_ended(now) || of.name == admin.name && of.hash != parent.hash {
                 ended.push(name);
             } else if of.name == admin.name {

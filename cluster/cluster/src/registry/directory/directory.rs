@@ -176,7 +176,8 @@ impl CellDirectory {
 
     /// A site of this cell, as applied locally. Returns a retryable refusal if another cell has the site.
     pub(crate) fn site(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
-        // A move commits the row together with its mark. If that happens between the reads below, the old row would pass the check.
+        // A site move commits the site's row together with its mark. If that happens between the reads below, the old
+        // row would pass `check_here`, so retry if the mark has changed.
         let mark = || if self.registry().has_further_cells() { self.mark(site) } else { Ok(None) };
         loop {
             let before = mark()?;
@@ -319,7 +320,8 @@ impl CellDirectory {
         Ok(())
     }
 
-    /// Resolves when everything submitted before the call is applied. Fails while that waits for disk space.
+    /// Resolves when everything submitted before the call is applied, and this node is confirmed as the leader. Fails
+    /// while those writes wait for disk space.
     pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
         self.lead()?.confirmed().await
     }

@@ -1,7 +1,7 @@
 //! Tokens of scope `edit`, which handhelds present to a site's boxes.
 //!
-//! **Invariant:** no node accepts such a token. A node recognises it only to explain the refusal. Its hash has a
-//! prefix, so that no token text matches it in earlier releases.
+//! **Invariant:** no node accepts an `edit` token. A node recognises one only to explain the refusal. The token's text
+//! is prefixed before hashing, so that in earlier releases no text matches the stored hash.
 
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::limits::EDIT_TOKEN_HASH_PREFIX;

@@ -17,8 +17,8 @@ impl NodeRow {
 }
 
 impl NodeTable<'_> {
-    /// The name of a node that does not support a feature, whether online or not. A one-node cluster has none, since
-    /// its only node is this one.
+    /// The name of a node, online or not, that does not support a feature. Always `None` in a one-node cluster, whose
+    /// only node is this one.
     pub(crate) fn node_lacking(self, feature: ClusterFeature) -> Result<Option<String>, Refusal> {
         let nodes = self.directory.registry().node_table().nodes()?;
         let lacking = nodes.iter().find(|(_, node)| nodes.len() > 1 && !node.supports(feature));
@@ -43,7 +43,7 @@ impl NodeTable<'_> {
         Ok(row.map_err(unreadable)?.is_some())
     }
 
-    /// The row that records a named feature as in use: a record without fields.
+    /// The row change that records a named feature as in use. The row's value is a record without fields.
     pub(crate) fn feature_change(feature: ClusterFeature) -> RowChange {
         RowChange::put(Family::Feature, feature_family::key(feature.name()), encode(&[(); 0]))
     }

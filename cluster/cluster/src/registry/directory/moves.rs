@@ -25,7 +25,7 @@ pub(crate) enum MoveStep {
     Over,
 }
 
-/// Who chose a site's cell.
+/// The party that chose a site's cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacedBy {
     /// Not chosen yet: automatic placement decides once it has measurements.
@@ -42,7 +42,7 @@ record! {
     /// placed it.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct MoveRow {
-        /// Number among all moves of all sites.
+        /// The move's number, from a counter that all sites share.
         pub number: u64,
         /// The cell that had the site.
         pub from: CellId,
@@ -85,8 +85,8 @@ impl MoveRow {
     /// Returns the row that, once committed, gives the site to the new cell. Returns `None` if the move is no longer
     /// copying.
     ///
-    /// The new epoch is above both the sealed row's and the registry's, so that the new owner orders above all earlier
-    /// ones.
+    /// The new epoch is above both the sealed row's and the registry's, so that the new cell ranks above all earlier
+    /// owners of the site.
     pub(crate) fn committed(&self, sealed_epoch: u64, placed_epoch: u64, now: WallTime) -> Option<Self> {
         let epoch = sealed_epoch.max(placed_epoch) + 1;
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Opening, epoch, since: now, ..self.clone() })

@@ -47,7 +47,8 @@ impl NodeTable<'_> {
         Ok(self.nodes()?.into_iter().map(member).collect())
     }
 
-    /// The oldest format that a joining node must read, apart from the named features that it must support.
+    /// The state format that a joining node must be able to read. The named features that it must support are checked
+    /// separately.
     pub(crate) fn written_format(self) -> Result<u32, Refusal> {
         if self.directory.last_cell()? != FIRST_CELL {
             return Ok(FORMAT_CELLS);
@@ -71,8 +72,8 @@ impl NodeTable<'_> {
         nodes.iter().any(|(_, row)| row.key == me.key && is_me(row))
     }
 
-    /// The addresses at which gateways reach the nodes. A single node has none to send, and a node that only knows its wildcard address is
-    /// left out. Voters come first, since one of them will be the next leader.
+    /// The addresses at which gateways reach the nodes; empty in a one-node cluster. A node that knows only its
+    /// wildcard address is left out. Voters come first, since one of them will be the next leader.
     pub(crate) fn gateway_addresses(self, is_voter: impl Fn(ReplicaId) -> bool) -> Vec<String> {
         let mut members = self.members().unwrap_or_default();
         if members.len() < 2 {
@@ -158,7 +159,7 @@ impl NodeTable<'_> {
             peer: me.peer.clone(),
             http: or_before(&me.http, &own.http),
             quic: or_before(&me.quic, &own.quic),
-            // A replacement may lead before the node that it replaces is removed.
+            // Keep `replaces`, because a replacement may become leader before the node that it replaces is removed.
             replaces: own.replaces.filter(|_| !needs_new_incarnation),
             state_format: FORMAT_READ,
             zone: own.zone.clone(),
@@ -184,8 +185,8 @@ impl NodeTable<'_> {
 
 /// Whether a stopped node's storage holds a cluster of several nodes that the node with this key founded.
 ///
-/// **Invariant:** no other node starts with the founder's replica id, whichever of its files it has lost. Two nodes
-/// would vote under one id.
+/// **Invariant:** only the founder starts with the founder's replica id, even if another node has lost some of its
+/// files. Otherwise two nodes would vote under one id.
 pub async fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
     let mut nodes = nodes_of(storage);
     // After a crash, the latest joins may exist only in the log. An unreadable log fails the node's start later.

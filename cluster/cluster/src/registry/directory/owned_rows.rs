@@ -48,7 +48,8 @@ pub(crate) fn twins_of_rows(rows: &[RowChange]) -> Result<Vec<TwinId>, Refusal> 
     Ok(twins)
 }
 
-/// The lowest number, from `from` on, that has rows of a type with [`SiteLocator::NumberedKey`]. Blocks.
+/// The lowest number, at least `from`, that occurs in the key of a row of this type, which must use
+/// [`SiteLocator::NumberedKey`]. Blocks.
 pub fn next_row_number(reader: &GroupReader, row_type: &RowType, from: u64) -> Result<Option<u64>, Refusal> {
     let scan =
         reader.scan(row_type.family, row_type.prefix, Some(&row_type.number_prefix(from)), 1).map_err(unreadable)?;
@@ -129,8 +130,8 @@ impl CellDirectory {
         run_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit)).await
     }
 
-    /// Whether an entry may contain rows of this type, including deletions. A node of an earlier release stops at a
-    /// family that it does not know.
+    /// Whether a log entry may contain rows of this type, including deletions. Rows of a named feature are allowed only
+    /// once it is in use, because a node of an earlier release stops at a row family that it does not know.
     pub(crate) fn may_write(&self, row_type: &RowType) -> bool {
         row_type
             .feature

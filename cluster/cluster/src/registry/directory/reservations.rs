@@ -86,7 +86,7 @@ impl CellDirectory {
             {
                 return Ok(true);
             }
-            // No id contains this byte, so the next row is of the next site.
+            // No id contains the byte 0xff, so this skips the rest of this site's rows.
             after = Some([&site_device::prefix(&other)[..], &[0xff]].concat());
         }
     }

@@ -26,8 +26,9 @@ pub struct JoinedCluster {
 /// The cluster's members, from the local registry, or from the active node's last response while that is newer.
 ///
 /// **Invariant:** a node that has joined knows all members as of its join. The first rows that it receives may be
-/// older, from when the founder was alone, and had no key or peer address. With only those rows, it would refuse the
-/// leader that sends the newer ones. The same applies to a member that was offline while the current leader joined.
+/// older, from when the founder was alone, and had no key or peer address. With only those rows, the node would refuse
+/// connections from the leader, and never get the newer rows. The same applies to a member that was offline while the
+/// current leader joined.
 pub(crate) struct MemberRoster {
     directory: Arc<CellDirectory>,
     /// The active node's last response to this node's join request or announcement.

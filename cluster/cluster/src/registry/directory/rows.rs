@@ -14,7 +14,7 @@ use super::backups::BackupHistory;
 use super::sites::{ConflictPolicy, EnrolmentPolicy};
 use super::uplinks::UplinkRow;
 
-/// The newest state format that a node can read if its row names none.
+/// The default of `NodeRow::state_format`, for rows written before that field existed.
 const FORMAT_OF_FIRST_CLUSTERS: u32 = 4;
 
 record! {
@@ -58,13 +58,15 @@ record! {
         pub highest_span: u64 = 0,
         /// The changes of many twins that have started and not ended. Every cell reads this when a twin is written.
         pub open_changes: OpenChanges = OpenChanges::NONE,
-        /// The cluster was created by a release that has the feature `coverage`, and no earlier one has written this row since.
+        /// Whether the cluster was created by a release that has the feature `coverage`. An earlier release resets this
+        /// when it writes the row.
         pub is_born_with_coverage: bool = false,
         /// The latest backup, and the restores.
         pub backups: BackupHistory = BackupHistory::default(),
         /// The controller adds cells and moves sites for load. Needs the feature `replica-moves`.
         pub balances: bool = false,
-        /// The node that an operator last made the active one. The controller leaves the first cell there.
+        /// The node that an operator last made the active one. The controller does not move the first cell's leadership
+        /// away from it.
         pub preferred: Option<ReplicaId> = None,
     }
 }
@@ -154,8 +156,8 @@ record! {
         pub follows: Option<CellId> = None,
         /// The zone that all replicas must stay within; empty for any. Needs the feature `cell-within`.
         pub within: String = String::new(),
-        /// During a replica move, the one of the four `voters` that will be removed. The last voter is the target, and
-        /// is named here if the move is withdrawn.
+        /// During a replica move, `voters` has four entries, of which the last is the move's target. This field names
+        /// the voter that will be removed: the old replica, or the target if the move is withdrawn.
         pub leaving: Option<ReplicaId> = None,
     }
 }
@@ -206,7 +208,7 @@ record! {
     pub struct SiteRow {
         /// The cell that stores the site's twins.
         pub cell: CellId,
-        /// Rises with each move.
+        /// The site's epoch, which rises with each move and each recovery.
         pub epoch: u64,
         /// The rule for which devices may have a twin in the site.
         pub enrolment: EnrolmentPolicy,
@@ -223,7 +225,8 @@ record! {
         pub title: String = String::new(),
         /// Claims with lower numbers belong to an earlier site with the same id.
         pub claims_from: u64 = 0,
-        /// Higher than that of every earlier site of this id: the cluster's epoch floor when the site was created.
+        /// Distinguishes this site from earlier sites with the same id, whose values are lower. Set to the cluster's
+        /// `site_epoch_floor` when the site is created.
         pub incarnation: u64 = 0,
         /// Whether offline gateways, offline devices and faults of boxes open alarms without a rule.
         pub has_system_alarms: bool = true,

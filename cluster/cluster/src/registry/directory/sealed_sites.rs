@@ -49,7 +49,8 @@ impl SealedSites {
         sealed.flatten().map_or(Ok(()), |since| Err(closed_since(site, since)))
     }
 
-    /// The refusal for a site that this move has given to the cell, but that the cell has not opened yet.
+    /// The refusal for a site that the move with this number has given to this cell, but that the cell has not opened
+    /// yet.
     pub(super) fn not_opened(&self, site: &SiteId, number: u64) -> Refusal {
         let mut arrivals = self.arrivals.lock();
         let known = arrivals.get(site).filter(|(known, _)| *known == number);

@@ -139,7 +139,8 @@ impl CellDirectory {
         Ok(())
     }
 
-    /// Refuses a stale read of a site of which this replica has no rows. A site that is leaving or arriving can be read.
+    /// Checks that this replica can serve a stale read of a site. Fails if the site is unknown or in another cell. A
+    /// site that is sealed here, or whose move here is committed, can be read.
     pub(crate) fn check_readable(&self, site: &SiteId) -> Result<(), Refusal> {
         if self.latest_move(site)?.is_some_and(|row| row.to == self.id && row.step == MoveStep::Opening) {
             return Ok(());
@@ -251,7 +252,7 @@ impl CellDirectory {
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
         // A site that is moved out of a further cell must not count as new. Automatic placement would otherwise move it
-        // back before the cell can be removed.
+        // straight back, and an operator could not empty that cell to remove it.
         let by = if by == PlacedBy::Default && placed.cell != crate::FIRST_CELL { PlacedBy::Nearest } else { by };
         let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
         let own = RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster));

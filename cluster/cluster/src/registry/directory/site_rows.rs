@@ -58,8 +58,8 @@ impl CellDirectory {
         Ok(SiteRowPage { rows: rows.collect::<Result<_, Refusal>>()?, more: scan.more })
     }
 
-    /// The [incarnation](SiteRow::incarnation) of a site in any cell; 0 if there is no such site. The cell's own row comes first, since
-    /// its copy of the registry may lag.
+    /// The [incarnation](SiteRow::incarnation) of a site in any cell; 0 if there is no such site. The cell's own row
+    /// takes precedence, since the local registry may be stale.
     pub(crate) fn site_incarnation(&self, site: &SiteId) -> Result<u64, Refusal> {
         let row = match self.placed(site)? {
             None => self.registry().placed(site)?,
@@ -196,7 +196,7 @@ mod tests {
     async fn site_limit_tracks_creations_and_deletions() {
         let data = tempfile::tempdir().unwrap();
         let cluster = start(data.path()).await;
-        // With `default`, there is room for one more.
+        // Together with the site `default`, this is one site below the limit.
         make(&cluster, 0..SITES_MAX - 2).await;
         assert!(cluster.sites().put_site(&site(SITES_MAX), EnrolmentPolicy::Open).await.unwrap());
         let refused = cluster.sites().put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap_err();

@@ -1,14 +1,14 @@
 //! Tokens that are limited to one site, such as a store manager's.
 //!
-//! **Invariant:** a release that does not know the limit accepts no such token. It would ignore the site in the row,
-//! and grant the scope for all sites. So the row's hash has a prefix, and matches no token text in that release.
+//! **Invariant:** a release without site tokens accepts none. It would ignore the site in the row, and grant the scope
+//! for all sites. So the token's text is prefixed before hashing, and in that release no text matches the stored hash.
 //!
 //! **Invariant:** a token ends with its site. It is refused once the registry knows that the site is being deleted. Its
 //! row is deleted in the same entry as the site's, so a later site with that id does not inherit it.
 //!
-//! An earlier release counts these tokens towards its limit of 256, and sees only the first 256, even when it checks
-//! whether the last `operate` token is being revoked. A site that it deletes leaves its tokens valid for a new site
-//! with that id.
+//! An earlier release counts site tokens towards its limit of 256 tokens, and sees only the first 256, even when it
+//! checks whether the last `operate` token is being revoked. If that release deletes a site, the site's tokens stay
+//! valid for a new site with that id.
 
 use parking_lot::Mutex;
 use twin_consensus::{LeaderEpoch, LeaderHandle};

@@ -49,7 +49,8 @@ impl TokenCache {
                 kept.applied = before;
                 kept.rows.clear();
             }
-            // Otherwise another reader has moved the cache to a later entry, at which this row may be stale.
+            // Cache the row only if no other reader has advanced the cache to a later entry, at which the row may be
+            // stale.
             if kept.applied == before {
                 kept.rows.insert(name.clone(), row.clone());
             }
@@ -98,7 +99,7 @@ mod tests {
         }
     }
 
-    /// A row that was read belongs to the log position before the read, not to the one after it.
+    /// A cached row is tagged with the last entry applied before its read, not after it.
     #[test]
     fn entry_applied_during_a_read_invalidates_the_row() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));

@@ -299,10 +299,10 @@ impl TokenStore<'_> {
         Ok(!has_parent || self.has_lost_site(row)?)
     }
 
-    /// Returns the result of `find`.
+    /// Runs `find`, which looks up a credential, and confirms leadership if the credential is unknown.
     ///
     /// **Invariant:** a credential is reported as unknown only after leadership is confirmed. A partitioned leader
-    /// lacks the credentials that were created since.
+    /// lacks the credentials that were created since the partition began.
     pub(crate) async fn confirm_if_unknown<T>(
         self,
         find: impl Fn() -> Result<T, TokenRejection>,

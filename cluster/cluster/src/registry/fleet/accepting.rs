@@ -43,7 +43,7 @@ pub struct Acceptance {
 }
 
 impl Fleet {
-    /// Locks the registry's rows of enrolment.
+    /// Takes the write lock for the registry's enrolment rows. Fails unless this node leads.
     pub(super) async fn writing(&self) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.state.writing.lock().await;
         WriteGuard::new(self.context.lead()?, lock)
@@ -106,7 +106,8 @@ impl Fleet {
         Ok(NewInvitation { secret, expires_at })
     }
 
-    /// The boxes that wait, ordered by serial number. After a failover the list fills as the boxes ask again.
+    /// The boxes that are waiting to be enrolled, ordered by serial number. After a failover the list starts empty, and
+    /// fills as the boxes retry.
     pub async fn waiting(&self) -> Result<Vec<WaitingBox>, Refusal> {
         self.context.confirm_committed().await?;
         let mut boxes: Vec<_> = self.state.waiting.lock().current(self.context.clock().monotonic()).cloned().collect();
@@ -129,7 +130,8 @@ impl Fleet {
         Ok((boxes, page.more))
     }
 
-    /// Accepts a serial number, and creates its gateway and the box's twin. Returns `false` if it was accepted like this before.
+    /// Accepts a serial number, and creates its gateway and the box's twin. Returns `false` if nothing changed, because
+    /// the serial number was already accepted as that gateway.
     #[boxed_future]
     pub async fn accept(&self, wanted: Acceptance) -> Result<bool, FeatureError> {
         check_serial(&wanted.serial).map_err(|rule| violation("bad-serial", "/serial", rule))?;

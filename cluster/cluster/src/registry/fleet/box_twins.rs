@@ -27,7 +27,8 @@ impl CellHandle {
         let Some((site, sender)) = restricted_caller(command) else { return Ok(()) };
         match self.box_of(twin)? {
             Some(owner) if sender == Some(&owner) => Ok(()),
-            // Gateways of existing releases back off after this refusal, but after no other permanent one.
+            // Refuse another gateway with `OtherSite`: it is the only permanent refusal after which released gateways
+            // back off.
             Some(owner) if sender.is_some() => Err(Refusal::OtherSite { site: owner.site }),
             Some(owner) if owner.site == *site => {
                 let message = format!(
@@ -36,14 +37,16 @@ impl CellHandle {
                 );
                 Err(violation("box-twin", "", message))
             }
-            // Another site must not take the id before the twin exists. Its other commands find no twin, as for any foreign id.
+            // Another site must not create a twin with this id before the box's twin exists. That site's other commands
+            // pass, and find no twin, as for any id of a foreign site.
             Some(owner) if command.names_site().is_some() => Err(Refusal::OtherSite { site: owner.site }),
             _ => Ok(()),
         }
     }
 }
 
-/// The site, and the gateway if any, behind a command that a box's twin must check. A site's tokens may use its alarms and reminders.
+/// The caller's site, and its gateway if any, for a command that is restricted on a box's twin; `None` for other
+/// commands. A site's tokens may read the twin, and use its alarms and reminders.
 fn restricted_caller(command: &TwinCommand) -> Option<(&SiteId, Option<&GatewayId>)> {
     match command.bare() {
         TwinCommand::InSite { command, .. } if command.is_read() || matches!(**command, TwinCommand::Hook(_)) => None,

@@ -27,7 +27,7 @@ impl Fleet {
 
     pub(super) async fn enrol(&self, request: &Enrol, peer: String) -> Result<EnrolAnswer, Refusal> {
         self.context.confirm_committed().await?;
-        // Comparing hashes reveals nothing of the product key by its timing.
+        // Compare hashes, so that the timing reveals nothing about the product key.
         let product_key = sha256(&self.context.cell.node.registry.cluster()?.product_key);
         let former =
             request.former.as_ref().filter(|(_, shown)| sha256(shown) == product_key).map(|(gateway, _)| gateway);
@@ -95,7 +95,8 @@ impl Fleet {
         Ok((judge(self.row(&enrolment::serial(&request.serial))?, &applicant), invitation))
     }
 
-    /// Judges again under the lock, and commits the binding if the verdict stands.
+    /// Repeats the decision under the write lock, and commits the binding of the serial number to the box's key if the
+    /// verdict is still `Bind`.
     async fn bind(&self, request: &Enrol, former: Option<&GatewayId>) -> Result<Verdict, Refusal> {
         let writing = self.writing().await?;
         let (verdict, invitation) = self.verdict(request, former)?;

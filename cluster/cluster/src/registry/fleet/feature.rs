@@ -42,9 +42,11 @@ pub enum FleetRequest {
     Exists(GatewayId),
     /// Has the site's cell give the gateway a placeholder key. If `true`, the gateway may exist already.
     Reserve(GatewayId, bool),
-    /// Has the site's cell replace the first key by the second. If `true`, the response lists the gateway's devices.
+    /// Has the site's cell replace the gateway's placeholder key (the first) with the box's key (the second). If
+    /// `true`, the response lists the gateway's devices.
     Install(GatewayId, [u8; 32], [u8; 32], bool),
-    /// Like `Reserve`, for a box that returns after a restore. Its twin gets no `desired` from templates, so the box keeps its maps.
+    /// Like `Reserve`, for a box that returns after a restore. Its twin gets no `desired` from templates, so the box
+    /// keeps its driver maps.
     ReserveReturning(GatewayId, bool),
 }
 

@@ -1,11 +1,12 @@
 //! Fleets of boxes: enrolment from one image, the protection of each box's own twin, and tunnels.
 //!
-//! Accepting a serial number (`accepting`) reserves its gateway in the site's cell (`site_cell`), under a placeholder key whose secret
-//! nobody keeps. A box that asks (`enrolling`) binds the serial number to its own key in the registry, and that key then replaces the
-//! placeholder. `rules` decides both steps. The module is part of the core because gateway connections call it.
+//! When an operator accepts a serial number (`accepting`), its gateway is reserved in the site's cell (`site_cell`),
+//! under a placeholder key whose secret is discarded. When the box requests enrolment (`enrolling`), the registry binds
+//! the serial number to the box's own key, which then replaces the placeholder. `rules` decides both steps. The module
+//! is in this crate because gateway connections call it.
 //!
-//! The placeholder protects the gateway's name and twin before the box boots. It is replaced by compare-and-swap, so no late request between cells
-//! can bring back a revoked key.
+//! The placeholder protects the gateway's name and twin before the box boots. It is replaced by compare-and-swap, so no
+//! late request between cells can bring back a revoked key.
 
 mod accepting;
 mod box_twins;

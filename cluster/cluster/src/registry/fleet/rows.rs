@@ -18,7 +18,7 @@ record! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(super) struct InvitationRow {
         pub(super) expires_at: WallTime,
-        /// The number of serial numbers that may still be bound with it.
+        /// The number of boxes that may still enrol with this invitation.
         pub(super) boxes_left: u32,
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Applicant<'a> {
     pub(super) is_invited: bool,
     /// The gateway that the box claims to have been, if the box knows the cluster's product key.
     pub(super) former: Option<&'a GatewayId>,
-    /// Another serial number is accepted as that gateway.
+    /// Whether another serial number is now accepted as the `former` gateway.
     pub(super) is_replaced: bool,
 }
 
@@ -24,9 +24,9 @@ pub(super) enum Verdict {
     /// The box is refused, and not added to the waiting list.
     Uninvited,
     Wait(WaitReason),
-    /// The serial number is to be bound to the box's key, which uses up one of the invitation's boxes.
+    /// Bind the serial number to the box's key, which counts against the invitation's `boxes_left`.
     Bind(SerialRow),
-    /// The serial number is bound to the box's key.
+    /// The serial number is already bound to the box's key, so install that key for the gateway.
     Install(SerialRow),
 }
 
@@ -56,7 +56,8 @@ pub(super) fn judge(row: Option<SerialRow>, applicant: &Applicant<'_>) -> Verdic
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AcceptPlan {
     Unchanged,
-    /// The gateway is reserved already, and the serial number gets its key.
+    /// The gateway is already reserved. Store this row, which binds the serial number to the key that the operator
+    /// named.
     Pin(SerialRow),
     /// The gateway is to be reserved for this key, which revokes any key that it has.
     Reserve(Option<PublicKey>),
@@ -112,8 +113,8 @@ pub(super) fn plan(
     if key.is_some() || row.key.is_none() {
         return Ok(AcceptPlan::Reserve(*key));
     }
-    // Bind the new key directly. After an unbinding, the old key, which has the same invitation, could enrol first
-    // again.
+    // Bind the waiting box's new key directly. If the serial number were merely unbound, the old box, which has the
+    // same invitation, could enrol first again.
     let mut others = waiting.iter().filter(|key| Some(**key) != row.key);
     match (others.next(), others.next()) {
         (None, _) => Ok(AcceptPlan::Unchanged),

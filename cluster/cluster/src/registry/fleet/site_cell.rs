@@ -27,9 +27,11 @@ impl Fleet {
         Ok(self.context.cell.gateway_backend().credential_row(gateway).await?.is_some())
     }
 
-    /// Gives the gateway a key whose secret is discarded, and returns it. Creates the gateway and the box's twin if they are missing.
+    /// Gives the gateway a placeholder key, whose secret is discarded, and returns the public key. Creates the gateway
+    /// and the box's twin if they are missing.
     ///
-    /// **Invariant:** without `replaces` no existing twin is adopted, since a store's token could have written maps into it.
+    /// **Invariant:** without `replaces` no existing twin is adopted, since a site token could have written driver maps
+    /// into its `desired`.
     #[boxed_future]
     pub(super) async fn reserve(
         &self,

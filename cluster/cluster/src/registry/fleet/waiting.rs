@@ -66,7 +66,8 @@ impl WaitReason {
     }
 }
 
-/// A box that waits to be enrolled. Only its key is proven; the rest is the box's claim.
+/// A box that waits to be enrolled. Its key is authenticated, but the serial number and the self-test are only what the
+/// box reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingBox {
     /// The serial number.
@@ -79,14 +80,14 @@ pub struct WaitingBox {
     pub is_invited: bool,
     /// The gateway that the box was before.
     pub former: Option<GatewayId>,
-    /// The address that it asked from.
+    /// The address from which the box sent its request.
     pub peer: String,
     /// The result of its self-test.
     pub self_test: String,
 }
 
 /// Waiting boxes with the monotonic time of their last request. Boxes without a valid invitation have a separate bound,
-/// so that they cannot crowd out the others.
+/// so that they cannot crowd out invited boxes.
 #[derive(Default)]
 pub(super) struct WaitingList([BTreeMap<(String, PublicKey), (WaitingBox, Duration)>; 2]);
 

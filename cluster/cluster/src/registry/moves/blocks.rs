@@ -35,12 +35,12 @@ const BLOCKS: &RowType = &RowType::SERIES_BLOCK;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BlockCursor {
     Start,
-    /// All blocks are being copied.
+    /// The first pass, which copies all blocks.
     All {
         watch: u64,
         after: Bytes,
     },
-    /// The changed blocks are next, which needs the seal.
+    /// The first pass is done. The blocks that changed during it are copied next, once the site is sealed.
     Changed {
         watch: u64,
         after: Bytes,

@@ -85,7 +85,7 @@ impl Driver for MoveDriver {
         loop {
             let row = match directory.latest_move(site) {
                 Ok(Some(row)) if row.is_under_way() => row,
-                // After an error the supervisor reads the moves again, with a pause if it fails too.
+                // After a read error, the supervisor lists the moves again, and pauses if that fails too.
                 Ok(_) | Err(_) => return,
             };
             drive.permit.take_if(|(number, _)| *number != row.number || row.step == MoveStep::Cancelling);
@@ -250,7 +250,7 @@ impl MoveDriver {
             return;
         }
         self.cell.node.moves.held.send_replace(Some(point));
-        // The sender lives as long as the node.
+        // `wait_for` cannot fail, because the channel's sender lives as long as the node.
         let _ = hold.wait_for(|hold| *hold != Some(point)).await;
         drive.progressed_at = Instant::now();
     }

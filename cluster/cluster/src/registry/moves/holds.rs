@@ -20,7 +20,7 @@ use crate::limits::{MOVE_STALL_TIMEOUT, REGISTRY_LOOK_INTERVAL, RETRY_SLOW_MOVE_
 use crate::node::{MemberRequest, leading_bytes, random_bytes};
 use crate::registry::RegistryHandle;
 
-/// The holds on the registry's leader.
+/// The holds that pause site moves. Used only on the registry's leader.
 #[derive(Debug, Default)]
 pub(crate) struct SiteHolds {
     /// The expiry of each hold, by id. Each hold belongs to a running request, so their number is bounded.
@@ -28,7 +28,8 @@ pub(crate) struct SiteHolds {
     permit: MovePermit,
 }
 
-/// Kept by each move that may have closed its site.
+/// A permit that each move keeps while it may have closed its site. The reference count shows whether any such move is
+/// running.
 pub(super) type MovePermit = Arc<()>;
 
 impl SiteHolds {
@@ -54,7 +55,7 @@ impl SiteHolds {
     }
 }
 
-/// Keeps all sites in their cells until it is dropped.
+/// A hold that pauses site moves until it is dropped. A failover can lose the hold, so validate reads with `check`.
 pub struct SiteHold {
     registry: RegistryHandle,
     placement: u64,
@@ -67,10 +68,10 @@ impl SiteHold {
         self.placement
     }
 
-    /// Validates all that was read under the hold.
+    /// Checks that no site has moved since the hold began, so that the reads made under it are valid.
     ///
     /// # Errors
-    /// [`Refusal::Busy`]: a site has moved nevertheless.
+    /// [`Refusal::Busy`]: a site has moved, or is moving, despite the hold.
     pub async fn check(&self) -> Result<(), Refusal> {
         if self.registry.proven_placement().await? == Some(self.placement) { Ok(()) } else { Err(site_is_moving()) }
     }
@@ -82,8 +83,9 @@ fn site_is_moving() -> Refusal {
 }
 
 impl RegistryHandle {
-    /// Runs a short read of all cells, and repeats it under a hold if a move has invalidated it. A result that
-    /// `is_partial` is returned unchecked, since a move may be waiting for the very cell that is missing.
+    /// Runs a short read of all cells, and repeats it under a hold if a move has invalidated it. A result for which
+    /// `is_partial` is true is returned unchecked: it lacks a cell, and a move that waits for that cell would keep the
+    /// hold waiting.
     pub async fn read_all_cells<T, E: From<Refusal>, F: Future<Output = Result<T, E>>>(
         &self,
         read: impl Fn() -> F,

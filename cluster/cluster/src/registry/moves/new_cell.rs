@@ -27,7 +27,8 @@ use crate::registry::directory::{CellDirectory, twins_of_rows};
 use crate::rows::{decode, encode};
 
 impl SiteMoves {
-    /// Marks a site as coming, unless its move is over. Returns the leadership under which its rows may be copied.
+    /// Sets the site's mark to `Coming`, unless its move is over. Returns the leadership under which its rows may be
+    /// copied.
     pub(super) async fn expect_site(&self, site: &SiteId, number: u64) -> Result<LeaderHandle, Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
@@ -69,8 +70,8 @@ impl SiteMoves {
         }
     }
 
-    /// Fetches all rows of a site whose new cell was lost after the move's commit, but before it opened the site.
-    /// Returns `None` if the old cell no longer has them.
+    /// Fetches all rows of a site from its old cell, if its new cell was lost after the move's commit but before
+    /// opening the site. Returns `None` if there is no such move, or if the old cell no longer has the rows.
     pub(crate) async fn fetch_rows_of_committed_move(
         &self,
         site: &SiteId,
@@ -198,7 +199,8 @@ impl SiteMoves {
         };
         let hooks = self.cell.store.hooks();
         hooks.iter().try_for_each(|hook| hook.site_arriving(site))?;
-        // Mark the arrival before any twin is installed, so that the mark precedes all of the site's events.
+        // Commit the arrival marker before any twin is installed, so that it precedes all of the site's events in this
+        // cell.
         if let Some(events_end) = self.events_end(site)? {
             self.cell.store.mark_arrival(&lead, site, events_end).await?;
         }

@@ -167,7 +167,7 @@ impl SiteMoves {
                     rows.extend(row_types.iter().map(|of| RowChange::delete(of.family, of.twin_key(twin))));
                 }
                 lead.commit_rows(rows).await?;
-                // Grains in memory were loaded from these rows.
+                // Evict the twins' grains, which were loaded from the deleted rows.
                 self.cell.store.passivate(lead, twins).await?;
             }
             if next.is_none() {
@@ -188,7 +188,7 @@ impl SiteMoves {
             .then(|| encode(&AwsCertificateRow { site: site.clone(), all_things: false, things: Vec::new() }));
         let mut after = None;
         loop {
-            // Under the lock, so that a certificate that is revoked meanwhile gets no stub.
+            // Hold the write lock, so that a certificate that is revoked concurrently does not come back as a stub.
             let writing = self.cell.directory.writing_under(lead).await?;
             let page = self.cell.directory.read_site_rows(row_type, site, after, MOVE_PART_ROWS).await?;
             let change = |(key, _)| RowChange { family: row_type.family, key, value: stub.clone() };

@@ -25,7 +25,7 @@ impl RegistryHandle {
             return self.begin_move(site, to, reason, by).await;
         }
         self.node.ask_leader::<()>(FIRST_CELL, &MemberRequest::Move(site.clone(), to, reason, by)).await?;
-        // Otherwise the stale local registry could show the site's `place` as if the move were already over.
+        // Catch up, because a stale local registry would show no move for the site, as if the move were already over.
         self.catch_up().await;
         Ok(())
     }

@@ -78,9 +78,9 @@ record! {
 
 /// Locks that serialize a cell's move tasks for each site.
 ///
-/// **Invariant:** a cell runs one task at a time for a site, and checks its mark first. So a duplicate task that waited
-/// finds its work done, and a task that began deleting a departed site's rows cannot delete those of the site after it
-/// has moved back.
+/// **Invariant:** a cell runs one writing task at a time for a site, and each task checks the site's mark first. So a
+/// duplicate task that waited finds its work done. And a task that is deleting a departed site's rows ends before the
+/// site can move back, so it cannot delete the new rows.
 #[derive(Debug)]
 pub(crate) struct SiteMoveLocks([tokio::sync::Mutex<()>; SITE_MOVE_LOCKS]);
 

@@ -18,7 +18,8 @@ fn matched(metrics: &RaftMetrics, replica: ReplicaId) -> Option<LogId> {
     *metrics.replication.as_ref()?.get(&replica)?
 }
 
-/// A member counts as current only once it has the latest membership. So a returning replica has passed its fence before it votes.
+/// Reads a further cell's membership from Raft's metrics. A member counts as caught up only once it has the latest
+/// membership entry, so that a replica that rejoins the cell has passed its fence before it gets a vote.
 fn cell_members(metrics: &RaftMetrics) -> RaftMembers {
     let mut members = members(metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO);
     members
@@ -53,8 +54,8 @@ impl Membership {
             });
         }
         if members.unfinished.is_none() {
-            // A stale row could undo a replica move. The voters also stay unchanged while an intended voter has no node
-            // row.
+            // Change nothing while the local registry is stale, because an outdated cell row could undo a replica move,
+            // or while an intended voter has no node row.
             if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
                 return Ok(());
             }
@@ -67,8 +68,8 @@ impl Membership {
                 return self.hand_over_to(raft, SuccessorRequirement::Voter).await;
             }
         }
-        // A leaving replica keeps receiving the log while the row names it, since its node routes requests by that
-        // replica.
+        // Keep a leaving replica as a learner while the cell's row names it. It must keep receiving the log, because
+        // its node still uses it to route requests.
         let is_due = |step: &MembershipStep| cell.leaving.is_none() || !matches!(step, MembershipStep::Forget(_));
         let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
         tracing::info!(

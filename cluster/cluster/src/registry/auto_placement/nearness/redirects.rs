@@ -30,12 +30,13 @@ impl RedirectStreak {
         self.reached.insert(by);
     }
 
-    /// Has the gateway stopped trying?
+    /// Whether the gateway has stopped trying: its last redirect is older than `REDIRECT_LIFE`.
     pub(crate) fn is_expired(&self, now: Duration) -> bool {
         now.saturating_sub(self.last_at) > REDIRECT_LIFE
     }
 
-    /// Does the gateway fail to reach the leader?
+    /// Whether the gateway has been redirected often enough, and for long enough, to conclude that it cannot reach the
+    /// leader.
     pub(crate) fn is_blocked(&self, now: Duration) -> bool {
         let (count, span) = UNREACHABLE_AFTER;
         self.count >= count && self.last_at.saturating_sub(self.first_at) >= span && !self.is_expired(now)

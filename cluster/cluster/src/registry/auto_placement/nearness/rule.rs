@@ -23,7 +23,8 @@ pub(crate) struct CellRoundTrips {
 }
 
 impl CellRoundTrips {
-    /// Time that the network adds to an acknowledgement.
+    /// The site's distance to the cell: the sum of both round-trip times, which the network adds to each
+    /// acknowledgement.
     pub(crate) fn total(&self) -> Option<Duration> {
         Some(self.to_leader? + self.to_voter?)
     }
@@ -128,7 +129,7 @@ impl SurveyTrend {
         }
     }
 
-    /// Applies the rule.
+    /// Applies the placement rule to the surveys so far.
     pub(crate) fn verdict(&self, standing: PlacementHistory, now: Duration) -> PlacementDecision {
         let nearest = |counts: &dyn Fn(&SurveyStreak) -> bool| {
             let streaks = self.streaks.iter().filter(|(_, streak)| counts(streak));

@@ -7,7 +7,8 @@ use twin_core::numbers::CellId;
 use super::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
 use crate::limits::{NEARER_FOR, NEARNESS_LOOK_INTERVAL, REST_AFTER_MOVE, SURVEY_INTERVAL};
 
-/// Builds a survey from the total distances to the cells 1, 2, … in milliseconds. Of each, 1 ms is between the voters.
+/// Builds a survey from the total distances to the cells 1, 2, … in milliseconds. Each total includes 1 ms from the
+/// leader to its nearest other voter.
 fn survey(totals: &[u64]) -> Vec<CellRoundTrips> {
     let distance = |(total, cell): (&u64, u32)| CellRoundTrips {
         cell: CellId::new(cell),

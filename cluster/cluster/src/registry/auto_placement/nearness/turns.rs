@@ -11,8 +11,8 @@ pub(crate) fn is_survey_due(standing: PlacementHistory, asked: u32, age: Duratio
     standing == PlacementHistory::New && asked < 10 * NEW_SITE_SURVEYS || age >= SURVEY_INTERVAL
 }
 
-/// Chooses one round's requests from `wanted`, where each has the time of its last attempt: the one move that has
-/// waited longest, then all sites that stay.
+/// Chooses one round's requests from `wanted`, where each has the time of its last attempt. Returns the one move that
+/// has waited longest, followed by all requests that leave a site in its cell.
 pub(crate) fn requests_of_round<T>(wanted: Vec<(Duration, T)>, stays: impl Fn(&T) -> bool) -> Vec<T> {
     let (stay, go): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|(_, request)| stays(request));
     let next = go.into_iter().min_by_key(|(tried_at, _)| *tried_at);

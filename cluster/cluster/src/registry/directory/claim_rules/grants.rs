@@ -107,7 +107,7 @@ impl Model {
         let request = &mut self.requests[at];
         request.is_awaited = false;
         match &mut request.stage {
-            // The grantor gives up, but its request may still arrive.
+            // The first cell stops waiting, but its request to free the id may still arrive.
             Stage::Freeing(grant, _) => grant.lead = None,
             _ => drop(self.requests.remove(at)),
         }
@@ -153,7 +153,7 @@ impl Model {
         let grant = Grant { claim, lead: Some(self.cells[FIRST].lead), holder: None };
         Some(match cell_that_must_free(&self.site_ids[site], before, row) {
             None => Stage::Freed(grant),
-            // The grantor is this cell's leader, and needs no message.
+            // The first cell both grants and frees the id, so no message is needed.
             Some(freeing) if freeing.cell == cell_id(FIRST) => self.void(grant, freeing, id),
             Some(freeing) => {
                 let holder = holder.map(|holder| (holder, settled_epoch(row, registry.moves[holder].as_ref())));

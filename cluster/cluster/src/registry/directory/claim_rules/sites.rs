@@ -133,7 +133,7 @@ impl Model {
                 self.cells[from].sealed[site] = true;
                 MoveStage::Copy
             }
-            // The cell still has the row of an earlier site.
+            // The target cell still has the row of an earlier site with this id.
             MoveStage::Copy if self.cells[to].sites[site].is_some() => return self.cancel_move(site),
             MoveStage::Copy => {
                 if from == FIRST {
