@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_is_a_path_of_names() {
+    fn zone_parses_only_as_slash_separated_names_within_the_length_limit() {
         assert!(["eu", "eu/berlin", "us-east-1/a.2"].iter().all(|text| text.parse::<Zone>().is_ok()));
         for text in ["", "/eu", "eu/", "eu//berlin", "eu berlin", "köln", &"x".repeat(ZONE_BYTES_MAX + 1)] {
             assert_eq!(text.parse::<Zone>(), Err(InvalidZone), "{text}");
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn zone_is_within_its_whole_segment_prefixes() {
+    fn zone_is_within_its_ancestors_but_not_within_a_partial_segment() {
         assert!(["", "eu", "eu/de", "eu/de/berlin"].iter().all(|outer| is_within("eu/de/berlin", outer)));
         assert!(["eu/denmark", "eu", "us/eu/de", ""].iter().all(|zone| !is_within(zone, "eu/de")));
     }

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn offline_learner_is_not_current_even_with_a_complete_log() {
+    fn offline_replica_does_not_count_as_caught_up_even_with_a_complete_log() {
         let has = |index| Some(LogId::new_term_index(1, index));
         let mut metrics = RaftMetrics::new_initial(10);
         metrics.last_log_index = Some(7);

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn caught_up_bounds_both_missing_entries_and_their_age() {
+    fn replica_is_caught_up_only_if_its_lag_is_small_in_entries_and_in_time() {
         assert!(has_caught_up(0, Some(Duration::ZERO)) && has_caught_up(CAUGHT_UP_ENTRIES, Some(CAUGHT_UP_WITHIN)));
         assert!(!has_caught_up(CAUGHT_UP_ENTRIES + 1, Some(Duration::ZERO)));
         assert!(!has_caught_up(1, Some(2 * CAUGHT_UP_WITHIN)) && !has_caught_up(0, None));

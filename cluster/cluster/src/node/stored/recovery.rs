@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn every_slot_has_a_floor_in_the_new_lineage() {
+    fn new_lineage_raises_a_stored_floor_and_adds_floors_for_the_other_home_slots() {
         let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let slot = HomeSlot::new(7).expect("there is one");
         let row = encode(&HomeSlotRow { floor: Floor::new(5), claims_from: 0 });

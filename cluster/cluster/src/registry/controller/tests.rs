@@ -96,7 +96,7 @@ fn leaders(cluster: &ClusterModel) -> Vec<u64> {
 
 proptest! {
     #[test]
-    fn any_placement_converges_to_even_replica_and_leader_counts(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
+    fn random_placements_converge_to_even_replica_and_leader_counts(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
         let cells: Vec<[u64; 3]> = cells.into_iter().map(|voters| voters.try_into().unwrap()).collect();
         let mut cluster = cluster(&vec![""; nodes], &cells);
         settle(&mut cluster).unwrap();
@@ -108,7 +108,7 @@ proptest! {
 }
 
 #[test]
-fn first_cells_leader_is_balanced_unless_it_is_on_the_preferred_node() {
+fn balancing_moves_the_first_cells_leader_unless_it_is_on_the_preferred_node() {
     for (preferred, expected) in [(None, [3, 1, 2]), (Some(1), [1, 3, 2])] {
         let mut cluster =
             ClusterModel { preferred, moves_replicas: false, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3]]) };
@@ -207,7 +207,7 @@ fn with_sites(counts: [u64; 4], near: Option<&[u32]>) -> ClusterModel {
 }
 
 #[test]
-fn levelling_starts_at_25_and_stops_at_10_percent_imbalance_and_respects_latency_and_zones() {
+fn site_rebalancing_starts_above_25_and_stops_at_10_percent_imbalance_and_respects_latency_and_zones() {
     let levelled = |mut cluster| {
         settle(&mut cluster).unwrap();
         [1, 2, 3, 4].map(|cell| load(&mut cluster, cell).twins)
@@ -222,7 +222,7 @@ fn levelling_starts_at_25_and_stops_at_10_percent_imbalance_and_respects_latency
 }
 
 #[test]
-fn a_node_settles_a_minute_after_a_planned_restart_and_ten_after_a_failure() {
+fn node_counts_as_stable_one_minute_after_a_planned_restart_and_ten_after_a_failure() {
     let at = Duration::from_secs;
     for (planned_at, wait) in [(995, 60), (100, 600)] {
         let mut presence = Presence::default();

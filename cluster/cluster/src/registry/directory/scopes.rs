@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scopes_include_those_below_them() {
+    fn operate_ranks_above_steer_and_read_and_scope_names_are_case_sensitive() {
         assert!(TokenScope::Operate > TokenScope::Steer && TokenScope::Steer > TokenScope::Read);
         assert_eq!(TokenScope::from_text("steer"), Some(TokenScope::Steer));
         assert_eq!(TokenScope::from_text("Steer"), None);

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_move_names_its_cause_and_a_longer_retry_time() {
+    async fn refusal_during_a_slow_site_move_has_an_explanation_and_a_longer_retry_time() {
         let (sealed, site) = (SealedSites::default(), SiteId::default_site());
         sealed.insert(&site);
         let retries =

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn any_applied_entry_invalidates_a_cached_row() {
+    fn newly_applied_entry_invalidates_a_cached_row() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let name = TokenName::new("ci").unwrap();
         let scope = |now: Option<TokenRow>| kept.row(&name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope);
@@ -127,7 +127,7 @@ mod tests {
 
     /// Simulates two threads, of which the one that began first finishes last.
     #[test]
-    fn overtaken_read_is_not_cached_with_newer_rows() {
+    fn slow_read_is_not_cached_after_another_reader_cached_a_newer_row() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
         let overtaken = || {

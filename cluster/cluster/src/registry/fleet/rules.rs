@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_or_used_up_invitation_admits_only_a_named_key() {
+    fn box_without_a_valid_invitation_is_admitted_only_if_its_key_is_already_bound() {
         let (now, later) = (WallTime::default(), WallTime::default().plus(std::time::Duration::from_secs(1)));
         assert!(InvitationRow { expires_at: later, boxes_left: 1 }.is_valid(now));
         assert!(!InvitationRow { expires_at: later, boxes_left: 1 }.is_valid(later));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn without_replace_nothing_is_revoked_or_revived() {
+    fn acceptance_without_replace_revokes_no_key_and_restores_no_removed_gateway() {
         let (bound, plain) = (|| Some(row(Some(OLD))), ("bs-1", None, false));
         assert_eq!(planned(plain, None, false, &[]), Ok(AcceptPlan::Reserve(None)));
         assert_eq!(planned(plain, bound(), true, &[NEW]), Ok(AcceptPlan::Unchanged));

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_bounded_and_forgets_boxes_that_stop_asking() {
+    fn waiting_list_is_bounded_and_drops_boxes_that_stop_retrying() {
         let mut list = WaitingList::default();
         for number in 0..=WAITING_BOXES_MAX {
             list.note(waiting(number, false), Duration::ZERO);

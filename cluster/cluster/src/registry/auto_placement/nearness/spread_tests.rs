@@ -133,7 +133,7 @@ fn all_500_new_sites_reach_their_nearest_cells_within_an_hour() {
 }
 
 #[test]
-fn round_requests_the_longest_waiting_move_and_all_sites_that_stay() {
+fn placement_round_picks_the_longest_waiting_move_and_the_sites_that_stay() {
     let wanted = [(5, "goes later"), (9, "stays"), (2, "goes"), (1, "stays too")];
     let wanted = wanted.map(|(tried_at, site)| (Duration::from_secs(tried_at), site)).to_vec();
     assert_eq!(requests_of_round(wanted, |site| site.starts_with("stays")), ["goes", "stays", "stays too"]);

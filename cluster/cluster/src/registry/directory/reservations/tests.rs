@@ -55,7 +55,7 @@ async fn reservation_and_lockout_take_effect_before_their_entries_are_applied() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deregistered_device_loses_its_keys_and_keeps_its_id() {
+async fn deregistered_device_loses_its_keys_but_its_id_stays_reserved_for_its_site() {
     let (_data, cluster, [own, other], lamp) = two_sites().await;
     let (gateway, keys) = (GatewayName::new(MQTT_GATEWAY).unwrap(), AuthenticationMethod::Keys(vec![vec![7; 20]]));
     cluster.mqtt_devices().add_mqtt_device(&own, &lamp, (&gateway, "mqtt"), keys.into()).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_deregistered_device_loses_its_keys_and_keeps_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_an_unrestricted_caller_can_assign_credentials_left_by_an_earlier_release() {
+async fn site_token_cannot_take_an_id_whose_credentials_row_names_no_site() {
     let (_data, cluster, [own, other], lamp) = two_sites().await;
     let row_without_site = ([7_u8; 32], 1_u64, Vec::<Vec<u8>>::new(), Vec::<Vec<u8>>::new(), false);
     let row = RowChange::put(Family::Cluster, cluster_family::device_certificate(&lamp), encode(&row_without_site));
