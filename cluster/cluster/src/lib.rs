@@ -70,7 +70,7 @@ pub mod peers {
     pub use crate::node::membership::PeersOptions;
 }
 
-/// The group that held the directory up to state format 3.
+/// The id of the Raft group that held the directory of sites and nodes, up to state format 3.
 pub const OLD_DIRECTORY: CellId = CellId::new(0);
 /// The cell that every cluster starts with. It also holds the registry.
 pub const FIRST_CELL: CellId = CellId::new(1);

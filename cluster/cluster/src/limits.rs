@@ -31,15 +31,16 @@ pub const CELL_TWINS: u64 = 5_000_000;
 /// Automatic balancing provides one further cell per this many gateways. The value lets a node lead two cells after a
 /// failure.
 pub const CELL_GATEWAYS: u64 = 5000;
-/// Rebalancing of sites starts when a cell's twin count differs from the mean by the mean divided by this number.
+/// Rebalancing of sites starts when a cell's twin count differs from the mean of all cells by more than this fraction
+/// (1/n) of that mean.
 pub const LEVELLING_BEGINS_PART: u64 = 4;
-/// Rebalancing of sites stops once the difference is within the mean divided by this number. This hysteresis keeps
-/// ordinary growth from moving sites.
+/// Rebalancing of sites stops once the cells' twin counts are within this fraction (1/n) of their mean. The margin is
+/// narrower than the one that starts rebalancing, so that ordinary growth does not move sites.
 pub const LEVELLING_ENDS_PART: u64 = 10;
-/// Age at which a site's twins are counted again.
+/// How long a site's twin count is cached for the cell's reports to the controller.
 pub const SITE_SIZE_LIFE: Duration = Duration::from_secs(300);
-/// A cell's report to the controller counts no more sites once it has read this many twins, which takes a fraction of
-/// the report's timeout.
+/// Once a cell has read this many twins for one report to the controller, it counts the twins of no further site.
+/// Reading this many takes a fraction of the report's timeout.
 pub const SITE_SIZE_ROWS_MAX: u64 = 200_000;
 /// Most sites that a cell offers for a move in one report to the controller: twice the sites of a full cell.
 pub const MOVABLE_SITES_MAX: usize = 1000;
@@ -52,10 +53,11 @@ pub const CELL_SITES_SHOWN_MAX: usize = 3;
 pub const RETRY_CELL_MS: u64 = 200;
 /// Retry delay while the caller's site is moving between cells. A small site moves in less time.
 pub const RETRY_MOVE_MS: u64 = 50;
-/// Once a move has kept its site closed for this long, refusals name the likely cause and use [`RETRY_SLOW_MOVE_MS`].
+/// Once a move has kept its site closed for this long, refusals of requests to that site name the likely cause and use
+/// [`RETRY_SLOW_MOVE_MS`].
 pub const MOVE_SLOW_AFTER: Duration = Duration::from_secs(5);
-/// Retry delay during a slow site move: about the time for an election and the move's next step once the nodes are
-/// back.
+/// Retry delay during a slow site move: about the time for an election and the move's next step, once offline nodes
+/// have returned.
 pub const RETRY_SLOW_MOVE_MS: u64 = 2000;
 /// A cell counts as down once its leader has been silent for this long. That allows two rounds of checks over its three
 /// voters, and is longer than an election.
@@ -72,8 +74,8 @@ pub const GATEWAY_ELECTION_WAIT: Duration = Duration::from_secs(2);
 pub const GATEWAY_ELECTION_LOOK_INTERVAL: Duration = Duration::from_millis(25);
 /// Longest reason that can be given for a site's move.
 pub const REASON_BYTES_MAX: usize = 256;
-/// Rows in one part of a moving site's copy, and in one log entry that deletes them: a few hundred twins. Larger than
-/// other entries, because the site waits while they are committed one after another.
+/// Most rows in one part of a moving site's copy, and in one log entry that deletes the site's rows: a few hundred
+/// twins. Larger than other entries, because the site is closed while the parts are committed one after another.
 pub const MOVE_PART_ROWS: usize = 4096;
 /// Size limit of one part of a moving site's copy, not counting its last twin. Even with that twin, the part fits into
 /// a log entry.
@@ -100,7 +102,8 @@ pub const MOVE_REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const MOVE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a step of a site move is retried.
 pub const MOVE_RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Interval between checks of a grain that is to be evicted: a turn takes microseconds, a commit some milliseconds.
+/// Interval at which a grain that is in use is checked again, to evict it or to lock it for a transaction. A turn takes
+/// microseconds, and a commit some milliseconds.
 pub const GRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 /// Interval at which a node checks for cells that it should replicate, and asks for the leaders of the other cells.
 pub const CELLS_LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -112,15 +115,17 @@ pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time that a cell waits for a newly granted claim to reach the local registry replica. The cell's other
 /// claims wait meanwhile.
 pub const GRANTED_CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Interval at which a node checks whether its registry replica has caught up to the time when a device connected.
+/// Polling interval while a node waits for its registry replica to catch up, or for site moves to finish before it
+/// holds further moves.
 pub const REGISTRY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval at which a node that forwards a device's connection checks whether the target still leads the device's cell. It only has to
-/// close the connection if that node vanished silently; otherwise the connection ends by itself.
+/// Interval at which a node that forwards an MQTT device's connection to a leader checks whether that leader still
+/// leads the device's cell. The check matters only if the leader vanished silently; otherwise the connection ends by
+/// itself.
 pub const DEVICE_LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Most twin ids claimed in one request, which makes a log entry of the usual size.
 pub const CLAIMS_AT_ONCE_MAX: usize = 256;
-/// Number of queued commands at which a cell refuses further commands that need a claim. Each is a request, or the
-/// first attach of a device.
+/// Once this many commands of a cell wait for claims on their twin ids, further commands that would have to wait are
+/// refused as busy. Each waiting command is a request, or the first attach of a device.
 pub const CLAIMS_WAITING_MAX: usize = 10_000;
 /// Number of voters in a cluster with at least this many nodes. Three survive the loss of one; more would slow down
 /// every write.
@@ -129,7 +134,7 @@ pub const VOTERS_MAX: usize = 3;
 pub const NODES_MAX: usize = 16;
 /// A node that has answered no heartbeat for this long counts as offline.
 pub const NODE_OFFLINE_AFTER: Duration = Duration::from_secs(2);
-/// A node from which nothing has been received for this long is logged as silent by the others. Every node sends a
+/// Once nothing has been received from a node for this long, the other nodes log it as silent. Every node sends a
 /// message once a second.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// Timeout of the presence request that a node sends to its peers when it cannot ask a leader. Longer than it takes to
@@ -153,16 +158,17 @@ pub const HANDOVER_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A drain expires after this time unless the node restarts. Maintenance takes minutes, and a forgotten drain must not
 /// take a node out of service permanently.
 pub const DRAIN_LIFE: Duration = Duration::from_secs(3600);
-/// Retry delay of a node that has transferred its leadership and is telling the new leader that it is drained.
+/// Retry delay while a node reports to the leader whether it is drained. The report can fail just after a leadership
+/// transfer.
 pub const DRAIN_TELL_PAUSE: Duration = Duration::from_millis(20);
-/// Interval at which a drained node checks whether others can lead.
+/// Interval at which a drained node checks whether another node can lead in its place.
 pub const DRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// A drained node that no leader has answered for this long stands for election itself: twice the time that the others
-/// usually need for an election.
+/// A drained node that no leader has answered for this long stands for election itself: twice the time that the other
+/// nodes usually need for an election.
 pub const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
 /// Interval at which a node checks the state of its disk.
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval at which a node reports its disk's condition to the others.
+/// Interval at which a node reports its disk's condition to the other nodes.
 pub const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 /// A leader whose disk has been full for this long transfers its leadership. Another node then leads within two
 /// seconds, and the delay gives recently deleted files time to free their space.
@@ -178,12 +184,13 @@ pub const STANDSTILL_AFTER: Duration = twin_consensus::limits::COMMIT_DEADLINE;
 /// Delay between two probes of whether a further cell can commit. Each costs a round among its voters, and an idle cell
 /// should cost almost nothing.
 pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
-/// Interval at which a leader that cannot commit writes logs that fact.
+/// Interval between the log messages of a leader that cannot commit.
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A node transfers its leadership because of a local fault at most once in this time. If all nodes are faulty, further
 /// transfers would only force gateways to reconnect.
 pub const STEP_DOWN_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// How long an election counts as recent: long enough to show a series, and short enough to show soon that a remedy worked.
+/// How long an election counts as recent: long enough to reveal repeated elections, and short enough to show soon that
+/// they have stopped.
 pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_secs(5 * 60);
 /// A disk can count as slow only if the median round of log writes takes this long: a hundred times as long as on
 /// flash, and several times as long as on a busy hard disk.
@@ -215,7 +222,8 @@ pub const COPY_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const LEADER_SILENT_MAX: Duration = Duration::from_secs(4);
 /// Retry delay when a budget is exhausted.
 pub const RETRY_BUSY_MS: u64 = 50;
-/// Attempts of a transaction to lock its grains, [`GRAIN_LOOK_INTERVAL`] apart: about a second, while a turn takes microseconds.
+/// Most attempts of a transaction to lock its grains, [`GRAIN_LOOK_INTERVAL`] apart. They take at least half a second,
+/// while a turn holds a grain's lock for microseconds.
 pub const TRANSACTION_TRIES_MAX: u32 = 500;
 /// Most times that a transaction loads its twins. They are evicted again only if their site is moving or the grain
 /// table is full.
@@ -229,7 +237,8 @@ pub const EVICTIONS_PER_LOAD_MAX: usize = 4;
 /// Under memory pressure, one grain is kept per this many packed twins, so that the busiest twins still run their turns
 /// inline.
 pub const PACKED_TWINS_PER_GRAIN: usize = 128;
-/// Packed twins that a trim evicts at once. No entry is applied meanwhile, which takes about a millisecond.
+/// Most packed twins that a trim of the cell's memory evicts in one step. A step takes about a millisecond, and no log
+/// entry is applied during it.
 pub const PACKED_EVICTIONS_MAX: usize = 1024;
 /// Interval at which each cell evicts its share of the grains that exceed the budget.
 pub const GRAIN_TRIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -266,7 +275,7 @@ pub const KEPT_EVENTS_FREED_PART: u64 = 64;
 /// The total size of the stored events is committed each time that this many bytes have been added. A new leader reads
 /// at most this much to recompute the total.
 pub const KEPT_EVENTS_COUNTED_BYTES: u64 = 1024 * 1024;
-/// Most stored events that one log entry deletes: a quarter of what an entry may hold.
+/// Most stored events that one log entry deletes: a quarter of the rows that an entry may hold.
 pub const KEPT_EVENTS_DELETED_MAX: usize = 8192;
 /// Bytes of events that are read at a time to count or delete them.
 pub const KEPT_EVENTS_READ_BYTES: usize = 1024 * 1024;
@@ -287,7 +296,8 @@ pub const AWS_SESSIONS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Most concurrent watchers of single twins, at about 200 bytes each. An AWS shadow client has one watcher per thing
 /// that it subscribes to.
 pub const WATCHERS_MAX: usize = 100_000;
-/// Most followers that may wait for single twins at a time. Each is a request, and a quarter of the connections stays free.
+/// Most followers of single twins in a cell. A follower is a client's request that waits for a twin to change, not a
+/// Raft follower. The limit leaves a quarter of the connections free for other requests.
 pub const FOLLOWERS_MAX: usize = 1024;
 /// Most twins on a page of a listing.
 pub const PAGE_TWINS_MAX: usize = 1000;
@@ -300,7 +310,8 @@ pub const LIST_LOADED_TWINS: usize = 32;
 pub const SCANS_MAX: usize = 2;
 /// Retry delay of a caller that got no permit to scan all twins.
 pub const RETRY_SCAN_MS: u64 = 1000;
-/// Pause before a driver that panicked is restarted, or pending jobs are read again: a fault that repeats must not take a core.
+/// Pause before a background job that panicked is restarted, or a failed read of the pending jobs is retried. Without
+/// the pause, a recurring fault would occupy a CPU core.
 pub const DRIVER_RESTART_PAUSE: Duration = Duration::from_millis(twin_consensus::limits::RETRY_UNAVAILABLE_MS);
 /// Interval at which a feature that waits for another node checks whether that node still leads the cell.
 pub const FEATURE_LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -317,11 +328,12 @@ pub const LATE_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Time for which an alarm that was never cleared is included in its site's counts. Within a day, somebody will have
 /// seen it.
 pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
-/// The count of all twins sleeps this many times as long as it reads, so it uses at most a tenth of a core.
+/// The background count of all twins sleeps this many times as long as it reads, so it uses at most a tenth of a core.
 pub const COUNT_PAUSE_TIMES: u32 = 9;
-/// Invitations for boxes that are valid at once: one for each image in use.
+/// Most invitations for boxes that are valid at the same time: one for each disk image in use.
 pub const INVITATIONS_OF_BOXES_MAX: usize = 64;
-/// Most waiting boxes listed with a valid invitation, and as many without one: enough for a whole chain, in about 2 MB.
+/// Most boxes with a valid invitation that are listed as waiting to enrol. Boxes without one have a separate limit of
+/// the same size. Enough for a whole retail chain, in about 2 MB.
 pub const WAITING_BOXES_MAX: usize = 4096;
 /// Time for which a waiting box stays listed after its last request: several of the agent's retry intervals.
 pub const WAITING_BOX_KEPT: Duration = Duration::from_secs(60);
@@ -337,11 +349,11 @@ pub const METHOD_CALLS_MAX: usize = 10_000;
 pub const SITES_MAX: usize = 100_000;
 /// Most gateways of a site.
 pub const SITE_GATEWAYS_MAX: usize = 1000;
-/// Idempotency keys that a site remembers. As for a twin, enough for the requests whose outcome its clients may be
-/// unsure of at one time.
+/// Most idempotency keys that are remembered per site. As with a twin's keys, they only have to cover the requests that
+/// clients may still retry.
 pub const SITE_KEYS_MAX: usize = 8;
-/// Delay before a site's gateways are notified of a new neighbour, so that all who connect meanwhile are announced
-/// together.
+/// Delay before a site's gateways are notified of a newly connected gateway, so that all gateways that connect
+/// meanwhile are announced together.
 pub const NEIGHBOUR_BROADCAST_DELAY: Duration = Duration::from_millis(200);
 /// Idempotency keys that a gateway remembers; see [`SITE_KEYS_MAX`].
 pub const GATEWAY_KEYS_MAX: usize = 8;
@@ -358,15 +370,18 @@ pub const CONSOLE_TOKENS_MAX: usize = 8;
 /// Most ids on a site's device list: all devices that a chain has bought, since any may be installed in any store. Each
 /// change of a list counts its ids.
 pub const SITE_DEVICES_MAX: usize = 1_000_000;
-/// How long a log entry waits for budget once a change of a site's device list has begun: the time of many checkpoints.
+/// Once the first entry of a change to a site's device list is committed, each further entry waits this long for
+/// exhausted storage budgets to free up: the time of many checkpoints. The deletion of a site's rows waits equally
+/// long.
 pub const SITE_DEVICES_BUDGET_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most site tokens, in addition to [`TOKENS_MAX`]: one for each store of a large chain.
 pub const SITE_TOKENS_MAX: usize = 10_000;
-/// Ids that one entry adds to a site's list, or removes from it.
+/// Most ids that one log entry adds to a site's device list, or removes from it.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
 /// Interval between checks of whether a gateway's old key has expired.
 pub const KEY_END_INTERVAL: Duration = Duration::from_secs(1);
-/// Retry delay while a site's gate is closed: about the time of one commit.
+/// Retry delay while a site's gate is closed, which keeps new twins and gateways out of the site: about the time of one
+/// commit.
 pub const RETRY_GATE_MS: u64 = 50;
 /// Most twins deleted concurrently while their site is being deleted: the size of one chunk of a batch.
 pub const REMOVAL_TWINS_AT_ONCE_MAX: usize = 64;
@@ -375,8 +390,8 @@ pub const SITE_TWINS_COUNTED_MAX: usize = 1000;
 /// Number of MQTT wills that are read at a time.
 pub const WILLS_PAGE: usize = 256;
 
-/// Interval at which a cell's leader checks for sites to survey or to move. A cell moves at most one site per check, so
-/// 500 sites take 17 minutes.
+/// Interval at which a cell's leader checks for sites to move to a nearer cell, or to survey, which measures a site's
+/// round-trip times to the cells. A cell moves at most one site per check, so 500 sites take 17 minutes.
 pub const NEARNESS_LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between the surveys of a site whose placement is settled. A survey costs the site's WAN link 4 KB per cell.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(180);
@@ -396,8 +411,8 @@ pub const NEW_SITE_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
 /// Margin by which another cell must be nearer to an established site, as a time and in percent. Larger than for a new
 /// site, since a move briefly stops the site's writes.
 pub const NEARER_MARGIN: (Duration, u32) = (Duration::from_millis(10), 30);
-/// Time for which every survey must find [`NEARER_MARGIN`] before the site moves. Longer than a leadership stays
-/// outside its zone after a restart.
+/// Time for which every survey must find another cell nearer by [`NEARER_MARGIN`] before the site moves. Longer than a
+/// cell's leadership stays outside its zone after a restart.
 pub const NEARER_FOR: Duration = Duration::from_secs(15 * 60);
 /// Number of redirects without a session in between, and the time that they must span, before a gateway is considered
 /// unable to reach its cell's leader. Longer than a failover or a lost handshake.
@@ -407,22 +422,23 @@ pub const UNREACHABLE_AFTER: (u32, Duration) = (3, Duration::from_secs(10));
 pub const REDIRECT_LIFE: Duration = Duration::from_secs(90);
 /// Time after a move during which a site is not moved automatically.
 pub const REST_AFTER_MOVE: Duration = Duration::from_secs(3600);
-/// Deleted twins that a session remembers for its gateway: 32 KiB of ids at most. Beyond that, a box checks all of its twins.
+/// Most ids of deleted twins that a session records for its gateway: at most 32 KiB. If more twins are deleted, the
+/// gateway's box has to check all of its twins.
 pub const SESSION_DELETIONS_MAX: usize = 256;
 
 /// Most shared causes of offline devices, such as buses and brokers, that are counted separately for a site.
 pub const OFFLINE_CAUSES_MAX: usize = 8;
 /// Most damaged twins that are counted for a site. Their ids are kept, since several checks may find the same twin.
 pub const DAMAGED_TWINS_MAX: usize = 1000;
-/// Most keys of deleted rows that a backup of several cells rereads at its end: those of about 150,000 twins, in 100
-/// MB.
+/// Most keys that a backup of several cells rereads at its end, because one cell deleted the row during the backup and
+/// another cell may have it. That covers about 150,000 twins, in 100 MB. Beyond that, the backup fails.
 pub const BACKUP_CONTESTED_ROWS_MAX: usize = 1_000_000;
 
 /// Timeout of the check whether a template admits a device. Other attaches of the same request wait for the check, and
 /// the gateway retries after a timeout.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// A site's matching twins are recounted after this time without an admission. By then, all earlier admissions are
-/// committed.
+/// The count of a site's twins that match a template expires after this time without an admission. By then all earlier
+/// admissions are committed, so the next count includes them.
 pub(crate) const ADMISSION_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Most unknown devices listed for one site: more than a person would accept one by one.
 pub(crate) const UNKNOWN_DEVICES_MAX: usize = 64;
@@ -432,11 +448,12 @@ pub(crate) const UNKNOWN_DEVICE_KEPT: Duration = Duration::from_secs(60);
 /// Accepted boxes in one page of their list, which is read without a blocking thread.
 pub(crate) const ACCEPTED_BOXES_PAGE: usize = 1_000;
 
-/// Most directly connected devices per site that a twin count lists as lost. Above a node's default connection limit.
+/// Most MQTT devices per site that the count of twins lists as having lost their connection. Above a node's default
+/// connection limit.
 pub(crate) const LOST_DEVICES_MAX: usize = 20_000;
 
-/// Most past restores that the cluster records, so that reports can mention them. More than a cluster undergoes while
-/// it retains a reading.
+/// Most past restores that the cluster records, so that site reports can mention them. More than a cluster is likely to
+/// undergo within the retention time of readings.
 pub const RESTORES_KEPT: usize = 64;
 
 /// Longest delay of a background job whose wake-up was lost. Each scan reads the rows of all jobs of a kind.

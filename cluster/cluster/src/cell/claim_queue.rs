@@ -33,8 +33,8 @@ struct ClaimQueueState {
 }
 
 impl ClaimQueue {
-    /// Queues the command if other commands of its twin are queued, or refuses it as busy if the queue is full. Otherwise
-    /// returns it.
+    /// Queues the command if earlier commands for its twin wait for a claim, so that it cannot overtake them; if the
+    /// queue is full, the command is refused as busy instead. Returns the command if none for its twin are waiting.
     pub(crate) fn queue_if_twin_waits(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         if state.count == 0 {

@@ -41,7 +41,7 @@ use crate::limits::{GRANTED_CLAIM_WAIT_MAX, RETRY_BUSY_MS};
 use crate::node::{ClaimResults, MemberRequest};
 use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
 
-/// Ids that are being granted to further cells, on the leader of the first one.
+/// The twin ids whose claims the first cell's leader is granting right now.
 pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
 
 /// The site in which a command may create its twin; `None` if it cannot create one.
@@ -92,7 +92,8 @@ impl CellHandle {
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };
         match registry.placed(&claim.site)? {
-            // The claiming site was deleted, which freed the id. Only the first cell knows whether it is still free.
+            // The claiming site was deleted, which freed the id. Only the first cell knows whether the id is still
+            // free.
             None if self.id == FIRST_CELL => Ok(()),
             Some(row) if row.cell == self.id => {
                 name_site(command, &claim.site);
@@ -322,8 +323,8 @@ impl CellHandle {
         let granted = IdGrantGuard::begin(&self.node.granting, &wanted);
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
-        // Ids claimed by sites of further cells: the index in `wanted`, the holding site, and that site's settled
-        // epoch.
+        // Ids that sites of further cells have claimed: the index in `wanted`, the site with the claim, and that site's
+        // epoch (`None` if the site is moving).
         let mut passing: Vec<(usize, SiteId, Option<u64>)> = Vec::new();
         for (at, (twin, site)) in wanted.iter().enumerate() {
             let before = registry.claim(twin)?;
@@ -367,7 +368,7 @@ impl CellHandle {
         let _no_move_or_recovery_begins =
             if passing.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
         if !passing.is_empty() {
-            // A cell that is being recovered may get back a twin whose id it has just freed.
+            // Refuse while a cell that freed an id is being recovered: the recovery may bring back a twin with that id.
             further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
         }
         for (at, holder, asked_at) in passing {

@@ -54,7 +54,8 @@ pub struct CellReplica {
     pub(crate) waiting_for_claims: ClaimQueue,
     /// Serializes the read-modify-write changes of sites' device lists.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
-    /// Limits the confirmation of idle devices' attaches to one core.
+    /// Lets only one batch of repeated attaches be confirmed from stored rows at a time, so that this work uses at most
+    /// one CPU core.
     pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
     pub(crate) transfer_locks: TransferLocks,
     pub(crate) moving_sites: SiteMoveLocks,
@@ -134,8 +135,8 @@ impl CellHandle {
         self.group.lock().as_ref().map(RaftGroup::raft).ok_or_else(owner_changed)
     }
 
-    /// This leadership's position in the order of all owners of the site's twins. Responses and downlink messages carry
-    /// it.
+    /// The fencing token of this leadership for the site's twins: site epoch, lineage and Raft term. Responses and
+    /// downlink messages carry it, so that receivers can refuse those of an earlier leader.
     pub(crate) fn owner_order(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         let row = self.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         Ok(OwnerOrder { site_epoch: row.epoch, lineage: self.registry().lineage(), term: self.store.term() })

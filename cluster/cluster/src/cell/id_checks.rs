@@ -1,10 +1,17 @@
-//! Asks cells whether an id belongs to another site, before a caller who is limited to one site creates its twin.
+//! Checks whether a twin id belongs to another site, before a caller who is limited to one site creates its twin.
 //!
-//! Within a cell the twin's own turn checks for a reservation. A reservation in another cell is checked before the id is claimed, and the
-//! sites' lists before the command of a site's token is submitted. A cell that does not answer fails the request.
+//! An id without a twin belongs to a site in these cases:
 //!
-//! Sites' lists have no index by id: a site token creates few twins and can afford to look at every list, which an enrolling gateway cannot. While a
-//! release without reservations leads another cell, a site token's PUT of a new id gets a 503.
+//! - It is reserved for that site, as the id of a deleted MQTT device. The twin's own turn checks for a reservation in
+//!   the same cell. A reservation in another cell is checked here, before the id is claimed.
+//! - It is on that site's device list, or a template assigns it to that site. The templates and the lists of all cells
+//!   are checked before a site token's command is submitted.
+//!
+//! If a cell does not answer a check, the request fails.
+//!
+//! Device lists have no index by id. A site token creates few twins and can afford to search every list, which a
+//! gateway that enrols devices cannot. While a release without reservations leads another cell, a site token's PUT of a
+//! new id gets a 503.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +63,8 @@ pub(crate) async fn answer_id_check(
 fn is_reserved(directory: &CellDirectory, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     match directory.home(twin)? {
         Some(home) if home.site == *site => Ok(false),
-        // Refuse here instead of leaving it to the claim, since the twin could be deleted in between.
+        // Refuse here instead of relying on the claim to fail: the twin could be deleted before the id is claimed, and
+        // the claim would then bypass its reservation.
         Some(home) => Err(Refusal::OtherSite { site: home.site }),
         None => {
             let is_reserved = directory.is_reserved_against(twin, site, None)?;
@@ -105,7 +113,8 @@ pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId
 #[boxed_future]
 async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     let asked = Box::pin(ask(local, cell, IdCheck::Listed, vec![(twin.clone(), site.clone())]));
-    // A cell that already seems down may only be cut off from this node, and is asked through the others.
+    // Ask even a cell that already seems down: it may only be cut off from this node, and reachable through the other
+    // nodes.
     let results = if local.node().is_cell_down(cell) {
         Some(asked.await)
     } else {
@@ -137,7 +146,8 @@ impl Unclaimable {
         match self {
             Self::Refused(refusal) => refusal.clone(),
             Self::Reserved if command.creates_for_site().is_some() => command.refusal_of_reserved_id(twin),
-            // A command of the back office that waited behind the refused one succeeds on a retry.
+            // This command is not limited to one site, and was only queued behind the refused command. It succeeds on a
+            // retry.
             Self::Reserved => is_being_granted(twin),
         }
     }
@@ -173,7 +183,8 @@ pub(super) async fn take_unclaimable(
     refused
 }
 
-/// Deletes the reservations of ids that this cell frees. Only the back office, or the site that has the reservation, gets that far.
+/// Deletes the reservations of the ids that this cell frees. That is safe, because only the back office or the site
+/// that has the reservation can claim a reserved id.
 pub(super) async fn release_freed(
     local: &CellHandle,
     lead: &LeaderHandle,

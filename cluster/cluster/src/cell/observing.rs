@@ -61,7 +61,7 @@ impl CellHandle {
         self.directory.site_incarnation(site)
     }
 
-    /// Number of followers waiting for something to happen to a twin.
+    /// The number of followers: clients that wait for a change of one twin (not Raft followers).
     pub fn followers(&self) -> usize {
         self.observers.followers().count()
     }

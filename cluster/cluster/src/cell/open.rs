@@ -31,7 +31,7 @@ use crate::registry::auto_placement::DistanceMeasurements;
 use crate::registry::directory::{CellDirectory, MemberRoster, SiteGates, gateway_address};
 use crate::registry::moves::{BlockWatches, SiteMoveLocks};
 
-/// A cell on this node whose replica does not run yet.
+/// A cell on this node whose storage is open, but whose Raft replica has not been started.
 pub(crate) struct OpenedCell {
     id: CellId,
     files: GroupFiles,
@@ -41,7 +41,7 @@ pub(crate) struct OpenedCell {
 
 /// Options of this node's replica of the cell's group.
 pub(crate) struct ReplicaOptions {
-    /// Number of the replica.
+    /// The replica's id in the Raft group.
     pub(crate) number: ReplicaId,
     /// See [`GroupOptions::founders`].
     pub(crate) founders: Option<BTreeSet<ReplicaId>>,
@@ -49,7 +49,7 @@ pub(crate) struct ReplicaOptions {
     pub(crate) peers: Option<GroupPeers>,
 }
 
-/// A cell on this node whose replica runs.
+/// A cell on this node whose Raft replica has been started.
 pub(crate) struct RunningCell {
     id: CellId,
     hosts: Arc<GroupHosts>,
@@ -105,7 +105,7 @@ impl OpenedCell {
         Ok(Self { id, files, hosts, counters })
     }
 
-    /// The cell's directory, which can be read already.
+    /// The cell's directory, which can be read before the replica starts.
     pub(crate) fn directory(&self) -> &Arc<CellDirectory> {
         &self.hosts.directory
     }

@@ -29,7 +29,7 @@ pub struct ClusterStats {
     pub entry_bytes: u64,
     /// Entries proposed and not yet applied.
     pub entries_in_flight: u64,
-    /// Number of times that a chain was poisoned.
+    /// Number of times that the commit chain broke.
     pub poisonings: u64,
     /// Bytes of commands admitted and not yet answered.
     pub admitted_bytes: u64,

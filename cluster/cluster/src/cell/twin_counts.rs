@@ -39,7 +39,8 @@ pub struct SiteCounts {
     pub rejected: u64,
     /// One of the twins whose device has rejected a value.
     pub rejected_by: Option<TwinId>,
-    /// The number of twins that are held after a restore, and the first of them.
+    /// The number of twins whose devices are held after a restore, and the first of those twins. A held device keeps
+    /// the desired values that it received after the backup.
     pub held: Option<(u64, TwinId)>,
     /// Twins with an open alarm that was raised within the last [`ALARM_SHOWN_FOR`].
     pub alarms: u64,
@@ -61,7 +62,8 @@ pub struct SiteCounts {
     pub offline: BTreeMap<String, FaultCount>,
     /// Devices that have been heard from and are not declared offline, but are disconnected, or their gateway is.
     pub disconnected: u64,
-    /// The devices that are not declared offline, and have unknown values.
+    /// The devices that are not declared offline, but have a fault that leaves some of their values unknown, such as a
+    /// broken sensor.
     pub sensor_faults: Option<FaultCount>,
     /// The twins with a missing or unreadable row, up to [`DAMAGED_TWINS_MAX`].
     pub damaged: BTreeSet<TwinId>,
@@ -72,9 +74,9 @@ pub struct SiteCounts {
 pub struct FaultCount {
     /// Number of devices.
     pub devices: u64,
-    /// The device whose state is oldest.
+    /// The device that has had the fault longest.
     pub twin: TwinId,
-    /// The declaration about that device.
+    /// The availability that was declared for that device.
     pub availability: StoredAvailability,
 }
 

@@ -63,7 +63,8 @@ impl CellHandle {
             self.check_box_twin(&twin, &command)?;
             confined.push((twin, command));
         }
-        // The first twin decides the site, and so the cell.
+        // Check only the first twin's claim: all twins of a transaction must be in that twin's site, and so in its
+        // cell.
         if let Some((twin, command)) = confined.first_mut() {
             self.check_claim(twin, command)?;
         }
@@ -101,15 +102,15 @@ impl CellHandle {
         self.dispatch_all(batch);
     }
 
-    /// Keeps a command that puts a twin into a site inside that site's gate until it is answered. Returns `None` if the
-    /// command may not enter; its refusal is then sent through `reply`.
+    /// If the command names a site to create its twin in, holds that site's gate until the command is answered, so that
+    /// a deletion or move of the site waits for it. Returns `None` if the site accepts no new twins; the refusal is
+    /// then sent through `reply`.
     fn enter_site_gate(&self, command: &TwinCommand, reply: ReplyHandle) -> Option<ReplyHandle> {
         let Some(site) = command.names_site() else { return Some(reply) };
         let entered = self.gates.enter(site).and_then(|inside| Ok((inside, self.directory.lead()?)));
         match entered.map(|(inside, lead)| (inside, lead, self.directory.open_site(site))) {
             Ok((inside, _, Ok(_))) => return Some(inside.until_answered(reply)),
-            // Confirm the leadership before refusing, as
-            // [`CellDirectory::proven`](crate::registry::directory::Directory::proven) does.
+            // Confirm the leadership before refusing, since a partitioned leader's row of the site may be stale.
             Ok((_, lead, Err(refusal))) => {
                 lead.prove(CommitCallback::call(move |led| reply.send(Err(led.err().unwrap_or(refusal)))));
             }
@@ -146,7 +147,7 @@ impl CellHandle {
     /// Refuses if the site is not in this cell, or is sealed for a move.
     pub(crate) fn check_site(&self, site: Option<&SiteId>) -> Result<(), Refusal> {
         let Some(site) = site else { return Ok(()) };
-        // Only the leader learns when a site is unsealed.
+        // Check the seal only on the leader, since other replicas do not learn when a site is unsealed.
         if self.role().is_active() {
             self.directory.sealed.check(site)?;
         }

@@ -57,7 +57,7 @@ impl CellHandle {
     }
 }
 
-/// Leadership and tasks.
+/// Methods for the leadership and for tasks.
 impl FeatureContext {
     /// The cell's id.
     pub fn id(&self) -> CellId {
@@ -156,7 +156,7 @@ impl FeatureContext {
     }
 }
 
-/// Rows.
+/// Methods for reading rows.
 impl FeatureContext {
     /// Reads the cell's rows as they are applied on this node. Reads block.
     pub fn reader(&self) -> &GroupReader {
@@ -181,7 +181,7 @@ impl FeatureContext {
     }
 }
 
-/// Twins and devices.
+/// Methods for twins and devices.
 impl FeatureContext {
     /// Submits commands to existing twins. They are refused once `lead` has ended.
     pub fn submit_all(&self, lead: &LeaderHandle, commands: Vec<SubmittedMessage>) {
@@ -222,7 +222,7 @@ impl FeatureContext {
     }
 }
 
-/// Sites, and their moves between cells.
+/// Methods for sites, and their moves between cells.
 impl FeatureContext {
     /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected, if
     /// this node knows.
@@ -281,7 +281,7 @@ impl FeatureContext {
     }
 }
 
-/// Placement, according to the local registry replica.
+/// Methods for the placement of sites and twins, according to the local registry replica.
 impl FeatureContext {
     /// Resolves once the local registry replica has everything that was committed before the call.
     pub async fn confirm_registry(&self) -> Result<(), Refusal> {
@@ -298,7 +298,8 @@ impl FeatureContext {
         SiteProfiles(self.cell.node.registry.reader())
     }
 
-    /// Was the cluster created by a release that has the feature `coverage`? Only the first cell can tell.
+    /// Whether the cluster was created by a release that has the feature `coverage`. Call it on the first cell, which
+    /// stores that flag.
     pub fn is_born_with_coverage(&self) -> Result<bool, Refusal> {
         Ok(self.cell.directory.cluster()?.is_born_with_coverage)
     }

@@ -22,8 +22,8 @@ use crate::rows::decode;
 
 /// A [`TurnHook`] with rows of its own. Each leadership of a cell has a new one, which exists before the first turn.
 pub trait CellHook: TurnHook + Any {
-    /// Converts the effects of some turns to rows, and passes those to `commit`, which adds them to the twins' entry. A lock that is held
-    /// across that call orders the hook's rows.
+    /// Converts the effects of some turns to rows, and passes the rows to `commit`, which adds them to the same log
+    /// entry as the twins' changes. To keep its rows in order, a hook can hold a lock across that call.
     fn commit(&self, effects: Vec<HookEffects>, commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket)
     -> CommitTicket;
 
@@ -76,7 +76,7 @@ pub struct HookContext {
     /// The node's features, with their settings.
     pub features: Features,
     pub(crate) sessions: Arc<GatewaySessions>,
-    /// The name of the gateway as which the node serves MQTT devices.
+    /// The gateway name under which the node serves MQTT devices.
     pub(crate) mqtt_gateway: Option<GatewayName>,
 }
 

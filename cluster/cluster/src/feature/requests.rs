@@ -100,7 +100,7 @@ fn open_envelope(mut bytes: &[u8]) -> Option<(&str, CellId, &[u8])> {
 mod tests {
     use super::*;
 
-    /// A request as nodes of d45e8361 send and expect it.
+    /// A request as the release built from commit d45e8361 sends and expects it.
     #[derive(serde::Serialize)]
     enum Released {
         ChangeTask(CellId, Vec<u64>),

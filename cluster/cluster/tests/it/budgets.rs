@@ -1,4 +1,4 @@
-//! Work in flight already counts when a budget fills up.
+//! Commands in flight count against the budget for dirty rows before they are applied.
 
 use std::sync::Arc;
 

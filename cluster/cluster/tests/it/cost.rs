@@ -1,5 +1,5 @@
-//! Counts the allocations of a report between the session and the committer, instead of timing it. An inline turn
-//! allocates little, so a message to an actor would show.
+//! Measures the cost of a report between the session and the committer by counting allocations, instead of timing it.
+//! An inline turn allocates so little that an extra message to an actor would exceed the limit.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use twin_core::report::PackedReport;
 use twin_transports::server::SubmittedMessage;
 
 const TWINS: usize = 256;
-/// Most allocations of one update: the row, its shared handle, its key. Measured 3.2.
+/// Most allocations per report, which needs three: the row, its shared handle and its key. Measured: 3.2.
 const ALLOCATIONS_MAX: f64 = 3.7;
 /// Fewer allocations than this on the test's thread mean that the turns did not run inline.
 const ALLOCATIONS_MIN: f64 = 2.5;
@@ -63,7 +63,8 @@ async fn a_report_to_an_active_twin_costs_a_few_allocations() {
         for _ in 0..TWINS {
             assert_eq!(answers.recv().await, Some(Ok(CommandAnswer::Done)));
         }
-        // Skip the first round, which creates the properties. A briefly busy twin can only lower the count.
+        // Skip the first round, which creates the properties. Take the maximum of the other rounds, since a turn that
+        // does not run inline lowers this thread's count.
         if round > 1 {
             per_update = per_update.max(cost.count_total as f64 / TWINS as f64);
         }

@@ -1,4 +1,5 @@
-//! The feature interface, driven by a probe: named cluster features, requests to a cell's leader, and the hooks of a move.
+//! The feature interface, tested with a probe feature: named cluster features, requests to a cell's leader, and the
+//! callbacks of a site move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -128,7 +129,7 @@ async fn requests_reach_the_leader_of_each_cell_and_a_move_resumes_after_its_dri
         wait_for("the cell's leader answers", ask, |answer| *answer == Ok((7, cell, true))).await.unwrap();
     }
 
-    // The driver seals a site of the first cell in its own actor, so the probe's panic is the driver's.
+    // The move's driver seals a site of the first cell inside its own actor, so the probe's panic crashes that driver.
     let (cells, site) = (Cells::of(&three).await, SiteId::new("store").unwrap());
     new_site(&cells.first, &site).await;
     cells.set(&site, "label", 1).await;

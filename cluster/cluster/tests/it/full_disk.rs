@@ -208,8 +208,9 @@ async fn node_with_a_full_disk_shuts_down_and_keeps_acknowledged_writes() {
     world.cluster.node().shutdown().await;
 }
 
-/// A start writes a vote, a barrier and more, and the disk may fill up at any of them. If the replica's timer kept
-/// ticking meanwhile, its own queue would be full of ticks after 104 s, and it would deadlock.
+/// A node's start writes a vote, a barrier and more, and the disk may fill up at any of those writes. If the Raft
+/// replica's timer kept ticking during the stall, the replica's queue would be full of ticks after 104 s, and it would
+/// deadlock.
 #[twin_sim_kernel::test]
 async fn start_resumes_after_a_full_disk_at_any_of_its_writes() {
     let directory = tempfile::tempdir().unwrap();
@@ -237,7 +238,8 @@ async fn start_resumes_after_a_full_disk_at_any_of_its_writes() {
             // Stall the first write for minutes, and each later one for longer than a barrier's timeout.
             tokio::time::sleep(if waited == 0 { Duration::from_secs(300) } else { 2 * COMMIT_DEADLINE }).await;
         }
-        // The log also waits for writes that a start does not need, such as the committed id. A start that gave up fails below.
+        // Stop once the start has finished despite the full disk. The log may still be stalled then, on a write that a
+        // start does not need, such as the committed id. A start that returned an error fails the `unwrap` below.
         let is_started = starting.is_finished();
         room.store(false);
         bounded("the start, with room", starting).await.unwrap().unwrap().shutdown().await;

@@ -21,7 +21,7 @@ const NAMES: [&str; 2] = ["outer", "inner"];
 #[derive(Default)]
 struct Calls(Mutex<Vec<String>>);
 
-/// A feature whose hook refuses the twin with the hook's name, and stores a row with the count of a twin's changes.
+/// A feature whose hook counts a twin's changes in a row, and refuses writes to the twin whose id is the hook's name.
 struct Counter<const AT: usize>(Arc<Calls>);
 
 impl<const AT: usize> Counter<AT> {

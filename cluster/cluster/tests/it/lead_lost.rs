@@ -100,7 +100,7 @@ async fn site_deletion_is_answered_promptly_when_the_leadership_is_lost() {
 }
 
 /// Partitions the leader while it deletes a site, and checks that the caller is answered. Returns `false` if the
-/// deletion got in first.
+/// request succeeded before the partition took effect.
 async fn partition_leader_during_deletion(three: &Three) -> bool {
     let old = three.active(|_| true).await;
     let cluster = three.nodes[old].cluster.clone();
@@ -173,7 +173,7 @@ async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
         let no_token = TokenName::new("gone").unwrap();
         let of_tokens = |error| match error {
             TokenError::Refused(refusal) => refusal,
-            // The test only tells `Unavailable` from other refusals, so any other will do.
+            // The test only distinguishes `Unavailable` from all other refusals, so the exact variant does not matter.
             other => Refusal::Invalid { message: other.to_string() },
         };
         let from_rejection = |not| match not {

@@ -1,4 +1,5 @@
-//! A move copies a site's series blocks while the site is still open, and then those that have changed.
+//! A move copies a site's series blocks while the site is still open, and afterwards copies the blocks that changed
+//! meanwhile.
 
 use bytes::Bytes;
 use twin_cluster::{CellHandle, MoveBreakpoint};

@@ -138,14 +138,15 @@ async fn move_resumes_after_losing_all_leaders_at_any_step() {
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{point:?}: {refused:?}");
         }
         if point == MoveBreakpoint::Committed {
-            // To a leader with an outdated registry, the site's twins look like this id without a claim.
+            // The new cell must not answer "not found" for an id without a claim: if its registry replica is outdated,
+            // the arriving site's twins have no claims either.
             let new = &cells.berlin[leader(&cells.berlin, |_| true).await];
             let refused = new.call(&twin("unclaimed"), TwinCommand::Read, 10).await;
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
             // The refusal must not be `Busy`, which makes a gateway back off further each time.
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
             let hello = cells.first[at].gateway_backend().credential(&gateway).await.map(|_| ());
-            // A later leader of the registry may have taken the move further.
+            // `Ok` is possible too, if a new leader of the registry has already continued the move.
             assert!(matches!(hello, Ok(()) | Err(Refusal::Unavailable { .. })), "{hello:?}");
         }
         drop(cells);

@@ -153,7 +153,8 @@ async fn an_arriving_site_is_never_reported_missing() {
         held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Committed).await;
         let berlin = cells.berlin[leader(&cells.berlin, |_| true).await].clone();
         let (cell, id) = (berlin.clone(), site.clone());
-        // Without a pause, so that the entry that opens the site is applied in the middle of a lookup. Only real threads race like that.
+        // Poll without pausing, so that the entry that opens the site is applied in the middle of a lookup. That race
+        // needs real threads.
         let lookup = tokio::task::spawn_blocking(move || {
             let started = Instant::now();
             loop {
@@ -165,7 +166,8 @@ async fn an_arriving_site_is_never_reported_missing() {
         });
         hold_moves(&cells, None);
         if let Err(refusal) = lookup.await.unwrap() {
-            // A replica that has lost the leadership may be stale, and its answer is never sent.
+            // A refusal is acceptable only from a replica that has lost the leadership. Such a replica may be stale,
+            // and its answer is never sent to a client.
             assert!(berlin.committed_before().await.is_err(), "{refusal}");
         }
         cells.settled(&site, "berlin").await;

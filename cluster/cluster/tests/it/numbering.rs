@@ -1,4 +1,4 @@
-//! Stays and message numbers, end to end through grain, committer and storage.
+//! Attachments of devices and message numbers, end to end through grain, committer and storage.
 
 use std::sync::Arc;
 

@@ -207,7 +207,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     disk.cut_at(call_number, fate, seed ^ call_number);
     if let Some(node) = start(&disk).await {
         let _whole = witness.script(&node, &when).await;
-        // A node without power does not stop by itself.
+        // Shut the node down explicitly, since it keeps running after its disk has lost power.
         with_power(&disk, node.cluster.node().shutdown()).await;
     }
     let came_so_far = disk.is_off();

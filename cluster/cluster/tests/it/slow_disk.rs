@@ -167,7 +167,8 @@ async fn slow_disk_backs_up_only_into_outboxes_which_drain_when_it_recovers() {
     // A batch that is being refused is briefly counted too.
     assert!(peak_bytes <= 2 * BUDGET_BYTES as u64, "{peak_bytes}");
     assert!(fullest_bytes <= OUTBOX_BYTES_MIN, "{fullest_bytes}");
-    // Credit holds back reports that would be refused, since retrying them would be wasted work.
+    // Few reports are refused, because credit-based flow control keeps the excess in the outboxes and so avoids
+    // retries.
     assert!(refused * 100 <= reports, "{refused} of {reports} refused");
 
     for (number, taken) in taken.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Tests of what a node still admits when it is full, or nearly so.
+//! Tests of which commands a node still admits when its admission budget is exhausted, or nearly so.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,7 +26,7 @@ pub struct EventId {
     pub start: u64,
     /// The event's sequence number in the ring. A number is skipped where events went unrecorded.
     pub number: u64,
-    /// The last stored event up to this one. `None` if an earlier release issued the id.
+    /// The position of the newest stored event at or before this event. `None` if an earlier release issued the id.
     pub kept: Option<StoredEventCursor>,
 }
 
@@ -127,17 +127,19 @@ pub enum ObserverEvent {
     Twin(TwinEvent),
     /// A change of a gateway's session on this node.
     Gateway(GatewayChange),
-    /// A site came from another cell. For nodes that merge the events of cells; a client of one cell gets a reset instead.
+    /// A site has moved in from another cell. Nodes that merge the streams of all cells use this marker; a client that
+    /// observes one cell gets a reset instead.
     Arrival(SiteArrival),
-    /// A site has left this cell, so earlier events with its id may not be those of the site that has the id now. Sent to no client.
+    /// A site has left this cell. A later site with the same id must not be sent the earlier events. Not sent to
+    /// clients.
     Departure {
         /// The site.
         site: SiteId,
         /// Whether the site was deleted rather than moved.
         is_deleted: bool,
     },
-    /// Marks the point from which more twins' reports emit events, to separate earlier ids from later ones. Sent to no
-    /// client.
+    /// Marks the point from which the reports of additional twins emit events. An observer of those reports cannot
+    /// resume from an earlier id. Not sent to clients.
     MoreReports,
 }
 
@@ -187,7 +189,7 @@ impl EventRing {
         Self { start, kept_up_to, kept: VecDeque::new(), bytes: 0, last: 0, events_max, bytes_max }
     }
 
-    /// Empties the ring as if the node had been restarted: no later event follows any earlier id.
+    /// Empties the ring as if the node had restarted, so that no earlier event id can be resumed.
     pub(crate) fn restart(&mut self) {
         let start = self.start.wrapping_add(1);
         let kept_up_to = self.kept_up_to;

@@ -1,4 +1,5 @@
-//! Followers wait for a change of one twin. They are only woken, and then read the twin themselves.
+//! Followers: clients that wait for a change of one twin (not Raft followers). A follower is only woken, and then reads
+//! the twin itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl TwinFollower {
     /// Resolves once the twin has changed since the previous call, or since following began. Several changes cause one
     /// wake-up.
     pub async fn changed(&mut self) {
-        // The sender stays as long as there is a follower.
+        // This cannot fail: the sender stays in the table as long as the twin has a follower.
         let _ = self.woken.changed().await;
     }
 }

@@ -1,5 +1,5 @@
-//! Delivers committed events to observers, which subscribe to the whole cell, and to followers and watchers of single
-//! twins.
+//! Delivers committed events to three kinds of subscriber: observers, which receive the events of the whole cell, and
+//! followers and watchers, which are only notified that one twin has changed. These followers are unrelated to Raft's.
 //!
 //! A reconnecting observer resumes from an in-memory ring, or from the stored rows of device events. Security events go
 //! to a callback of the node.

@@ -56,8 +56,8 @@ pub(crate) trait ConnectedGateways: Send + Sync {
     /// counted.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool;
 
-    /// Whether `taker` must wait because `holder` may still have reports queued from an outage. `since` is the start of
-    /// this node's leadership.
+    /// Whether the gateway `taker` must wait before it takes over a device, because the device's current gateway
+    /// `holder` may still have reports queued from an outage. `since` is the start of this node's leadership.
     fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool;
 }
 
@@ -78,7 +78,8 @@ pub(crate) struct EventBroadcaster {
 struct BroadcasterState {
     events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
-    /// The time of the first event that found no observer since the last one left.
+    /// When an event first found no observer, after the last observer left. The timeout [`RESUMABLE_FOR`] runs from
+    /// then.
     unobserved_since: Option<Duration>,
     /// The position that [`EventId::BEGINNING`] stands for, if this node led the cell when it was new.
     beginning: Option<EventId>,
@@ -138,7 +139,7 @@ impl EventBroadcaster {
         self.kept.lock().ring.newest().kept.unwrap_or_default().no
     }
 
-    /// The followers, who wait for single twins.
+    /// The followers: clients that wait for a change of one twin.
     pub(crate) fn followers(&self) -> &Arc<TwinFollowers> {
         &self.followers
     }
@@ -248,7 +249,8 @@ impl EventBroadcaster {
         self.followers.wake_all();
     }
 
-    /// Sends gateways what concerns them, wakes followers and watchers, and sends observers everything.
+    /// Delivers committed events: notifies gateways of changes to the twins that they serve, wakes each twin's
+    /// followers and watchers, and sends all events to observers.
     pub(crate) fn notify(&self, events: Vec<TwinEvent>) {
         for event in events {
             match &event.kind {

@@ -1,9 +1,9 @@
 //! Device events and alarms stored in rows, and their replay. They serve observers that cannot resume from the
 //! [ring](super::event_ring), as after a restart or a change of leader.
 //!
-//! A leader of a release without site incarnations drops them from a site's row and its stored events. The site's
-//! streams then replay the events of a deleted site with the same id, or skip the events that this leader stored, with
-//! `"eventsFollow": false`.
+//! Mixed releases: a leader of a release without site incarnations omits the incarnation from the site rows and events
+//! that it writes. A site's event stream may then replay the events of a deleted site with the same id, or skip the
+//! events that this leader stored and report `"eventsFollow": false`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -221,7 +221,8 @@ impl EventReplay {
         }
     }
 
-    /// For an observer of some sites: withholds the events of deleted sites that had their ids. They count as [missing](ReplayPage::lacks_some).
+    /// Withholds the events of deleted sites that had the same ids as the observer's sites. Withheld events count as
+    /// [missing](ReplayPage::lacks_some).
     pub fn of_site_incarnations(self, site_incarnations: SiteIncarnations) -> Self {
         Self { site_incarnations, ..self }
     }
@@ -242,7 +243,7 @@ impl EventReplay {
         let read = runtime.spawn_blocking(move || {
             let _place = place;
             // The observer gets events after `kept_up_to` from its live stream. That number is read before the rows, so
-            // both kinds of rows are complete up to it.
+            // the rows of both events and alarms are complete up to it.
             read_page(&reader, after, observers.kept_up_to(), &wants, &site_incarnations)
         });
         let (mut page, up_to) = read.await.unwrap_or_else(|_| Err(owner_changed()))?;
@@ -340,7 +341,7 @@ mod tests {
 
     #[test]
     fn largest_event_fits_into_a_log_entry() {
-        // Nine bytes each in MessagePack, and four in JSON.
+        // Each array element takes nine bytes in MessagePack, and four in JSON.
         let payload = Value::Array(vec![0.5.into(); EVENT_BYTES_MAX / 4 - 1]);
         let row = kept_row(&outbound(TwinEventKind::Event { name: "e".into(), payload: payload.into() }), 0).unwrap();
         let others = (twin_core::limits::TURNS_BYTES_MAX + 100 * 1024) as u64;

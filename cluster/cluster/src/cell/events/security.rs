@@ -65,14 +65,14 @@ pub enum SecurityEvent {
     },
     /// A device's MQTT message was refused.
     DeviceMessageRefused {
-        /// The gateway as which the node serves the site's MQTT devices.
+        /// The gateway id under which the node serves the site's MQTT devices.
         gateway: GatewayId,
         /// The device id, or the name of a client that is not a device.
         device: String,
         /// The reason for the refusal.
         how: String,
     },
-    /// A person or a program has edited a twin in the store.
+    /// A person or a program has edited a twin on a site's box.
     Edit {
         /// The box that sent the edit.
         gateway: GatewayId,

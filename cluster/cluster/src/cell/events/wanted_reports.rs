@@ -61,7 +61,8 @@ struct ReportSubscriptions {
 #[derive(Debug, Default)]
 pub(super) struct WantedReports {
     subscriptions: RwLock<ReportSubscriptions>,
-    /// With `has_named`, a summary of the subscriptions that lets most reports skip their lock.
+    /// Whether `subscriptions` has one for all twins. `has_named` says whether it has any for single sites or twins.
+    /// The two flags let most reports skip the lock.
     has_all: AtomicBool,
     has_named: AtomicBool,
 }

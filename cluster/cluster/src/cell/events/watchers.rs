@@ -18,7 +18,7 @@ pub(crate) struct TwinWatchers {
     table: Mutex<WatcherTable>,
 }
 
-/// A watcher, under the number of its [`TwinWatchGuard`].
+/// A watcher, with the number by which its [`TwinWatchGuard`] removes it.
 type NumberedWatcher = (u64, Arc<dyn TwinWatcher>);
 
 #[derive(Default)]

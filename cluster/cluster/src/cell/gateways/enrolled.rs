@@ -1,4 +1,4 @@
-//! Gives a reserved gateway the key that its box has generated.
+//! Gives a gateway that was created with a placeholder key the real key, which its box has generated.
 
 use twin_core::ids::GatewayId;
 use twin_core::refusal::Refusal;

@@ -284,12 +284,13 @@ impl CellGateways {
     /// Checks a hello, and commits its outbox and boot.
     ///
     /// A committed boot number belongs to one run of the gateway, identified by its nonce. Another run with that number
-    /// or a lower one comes from a rolled-back disk. It would reuse message numbers, and the twins would drop its new
-    /// reports as duplicates. So it must start a new outbox.
+    /// or a lower one comes from a rolled-back disk. That run would reuse message numbers, and the twins would drop its
+    /// new reports as duplicates. So it must start a new outbox.
     ///
     /// `in_use` returns the origin of an open session with another outbox. It is called before anything is committed:
     /// if the policy refuses a second gateway, that gateway's hello must not retire the connected gateway's outbox.
-    /// Keep the result until the session is in the table, so that the second of two competing gateways sees the first.
+    /// Keep the returned `CommittedHello` until the session is in the table, so that the second of two competing
+    /// gateways sees the first.
     pub(crate) async fn hello(
         &self,
         hello: &VerifiedHello,
@@ -353,7 +354,8 @@ pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &Gat
 pub(crate) struct CommittedHello<'a> {
     /// The origin of an open session of another outbox, which is about to be closed.
     pub standing: Option<String>,
-    /// The gateway's outbox has had a session before, or has had to wait for its first.
+    /// Whether the session may follow an outage: the gateway's outbox has had a session before, or the gateway has been
+    /// trying to connect for a while.
     pub follows_outage: bool,
     _writing: WriteGuard<'a>,
 }

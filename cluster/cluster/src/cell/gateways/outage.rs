@@ -1,9 +1,10 @@
 //! After an outage, a device stays with its gateway until that gateway has delivered its backlog.
 //!
-//! A takeover supersedes the former gateway's stay, and makes dead letters of the reports that it still has queued. The gateways of a store
-//! reconnect at different times, so the first one back must not take devices from the others.
+//! When another gateway takes over a device, the reports that the former gateway still has queued for it become dead
+//! letters. The gateways of a site reconnect at different times, so the first one to reconnect must not take devices
+//! from those that are still offline.
 //!
-//! The rule compares no timestamps of reports, since a gateway's wall clock may be wrong.
+//! This module compares no timestamps of reports, since a gateway's wall clock may be wrong.
 
 use std::time::Duration;
 
@@ -13,15 +14,15 @@ use twin_core::limits::TAKEOVER_AFTER;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutageRecovery {
     opened: Duration,
-    /// When the gateway's previous session ended, or zero if unknown. `None` if its outbox is new and connected without
-    /// delay.
+    /// When the gateway's previous session ended, or zero if that is unknown. `None` if there was no outage: the
+    /// gateway has a new outbox, and connected without delay.
     offline_since: Option<Duration>,
     /// The time and the backlog of the last heartbeat.
     heartbeat: Option<(Duration, u64)>,
     is_draining: bool,
 }
 
-/// The gateway that serves a device.
+/// The connection state of the gateway that currently serves a device.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Holder {
     Connected(OutageRecovery),
@@ -45,11 +46,12 @@ impl OutageRecovery {
     /// Whether this session must wait before it takes over a device from `holder`. `since` is the start of this node's
     /// leadership.
     pub(super) fn waits_for(&self, holder: Holder, since: Duration, now: Duration) -> bool {
-        // A session that looks open may be one that the outage has cut.
+        // Use the last heartbeat even for a connected holder: the outage may have cut a session that still looks open.
         let heard_at = match holder {
             Holder::Connected(holder) => holder.heartbeat.map_or(holder.opened, |(at, _)| at),
             Holder::OfflineSince(ended) => ended.max(since),
-            // Even a gateway that has just started waits until the others have had time to find a new leader.
+            // Even a gateway that has just started must wait until the site's other gateways have had time to find this
+            // new leader.
             Holder::Unseen if now < since + TAKEOVER_AFTER => return true,
             Holder::Unseen => since,
         };

@@ -1,7 +1,10 @@
 //! A gateway's row: its credentials, and the boot of its last hello.
 //!
-//! Replaced outboxes and removed gateways are remembered, because an old disk would otherwise present old message numbers as new. A release without
-//! titles drops the title of a gateway or site when it rewrites the row, as at a gateway's restart.
+//! Replaced outboxes and removed gateways are remembered, because a gateway with an old disk would otherwise present
+//! old message numbers as new.
+//!
+//! Mixed releases: a release without display titles drops the title of a gateway or site whenever it rewrites the row,
+//! for example when the gateway restarts.
 
 use twin_core::numbers::{Boot, OutboxId, WallTime};
 use twin_core::record;
@@ -29,10 +32,10 @@ record! {
         pub retired: Vec<OutboxId> = Vec::new(),
         /// The previous key, while it still works.
         pub ending: Option<ReplacedGatewayKey> = None,
-        /// Whether the gateway was removed. The row stays until the site needs the space, because a new gateway with
-        /// the same name may present the same outboxes.
+        /// Whether the gateway was removed. The row stays until the site reaches its limit of gateway rows, because a
+        /// new gateway with the same name may present the same outboxes.
         pub removed: bool = false,
-        /// The key is that of a certificate.
+        /// Whether `public_key` identifies a certificate instead of a secret's Ed25519 key.
         pub by_certificate: bool = false,
         /// The idempotency keys of requests that created credentials for the gateway.
         pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
@@ -51,7 +54,7 @@ record! {
         pub public_key: [u8; 32],
         /// The time from which the key is refused. By the wall clock, as for the expiry of admin tokens.
         pub until: WallTime,
-        /// The key is that of a certificate.
+        /// Whether `public_key` identifies a certificate instead of a secret's Ed25519 key.
         pub by_certificate: bool = false,
     }
 }

@@ -28,7 +28,7 @@ use crate::registry::directory::MQTT_GATEWAY;
 
 /// A gateway's session.
 pub(crate) struct GatewaySession {
-    /// Unique for the node's run.
+    /// The session's number, which is unique in this cell until the node restarts.
     pub number: u64,
     /// The hello with which the gateway introduced itself.
     pub hello: VerifiedHello,
@@ -38,7 +38,8 @@ pub(crate) struct GatewaySession {
     opened: Duration,
     recovery: OutageRecovery,
     downlink: Arc<dyn Downlink>,
-    /// The twins that were deleted while this session served them, until the gateway asks. `None`: more than [`SESSION_DELETIONS_MAX`].
+    /// The twins that were deleted while this session served them, since the gateway last fetched this list. `None` if
+    /// there were more than [`SESSION_DELETIONS_MAX`].
     deleted: Mutex<Option<Vec<TwinId>>>,
 }
 
@@ -124,7 +125,8 @@ impl GatewaySessions {
     /// Adds a session, and closes any older session of the same gateway as replaced. A session that began in an earlier
     /// generation is ended at once.
     ///
-    /// `follows_outage` is set if the gateway's outbox has had a session before, or had to wait for its first.
+    /// `follows_outage` is set if the gateway's outbox has had a session before, or the gateway has been trying to
+    /// connect for a while.
     pub(crate) fn open(
         &self,
         (number, generation): (u64, u64),
@@ -431,7 +433,8 @@ impl GatewaySessions {
         self.table.read().open.get(gateway).is_some_and(|session| session.downlink.has_attached(twin))
     }
 
-    /// Takes the deletions that the gateway's session has collected. `None`: they were too many, or there is no session.
+    /// Takes the ids of the twins that were deleted while the gateway's session served them. `None` if there were too
+    /// many to record, or there is no session.
     pub(crate) fn take_deleted(&self, gateway: &GatewayId) -> Option<Vec<TwinId>> {
         self.table.read().open.get(gateway).and_then(|session| session.deleted.lock().replace(Vec::new()))
     }

@@ -19,7 +19,7 @@ struct UplinkArbiterState {
     /// Sites with a claim in progress. A site has one at a time, so that its holder has at most one pending request.
     claiming: HashSet<SiteId>,
     asked: HashMap<GatewayId, oneshot::Sender<HolderAnswer>>,
-    /// The changes of holder, for each site whose uplink one gateway holds.
+    /// The history of holder changes for each site with a shared uplink. Used to rate-limit further changes.
     changes: HashMap<SiteId, HolderChanges>,
     /// Sites for which a broadcast of the uplink's state is scheduled.
     scheduled_broadcasts: HashSet<SiteId>,

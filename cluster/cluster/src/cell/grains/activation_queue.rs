@@ -28,7 +28,8 @@ struct ActivationQueueState<O> {
     pending: VecDeque<(Arc<O>, Vec<PendingGrain>)>,
     /// Grains whose twins must be loaded, in arrival order.
     cold: VecDeque<(Arc<O>, PendingGrain)>,
-    /// Whether a load is under way. Only one runs at a time: more would compete for one disk and few cores, and each would be small.
+    /// Whether a load is under way. Only one runs at a time: concurrent loads would compete for one disk and few cores,
+    /// and each would have a smaller batch.
     is_loading: bool,
     /// Whether the queue is closed, because its activator could not be restarted.
     is_closed: bool,

@@ -64,7 +64,7 @@ struct QueuedCommands {
 /// The result of trying to lock a grain.
 enum TryLockOutcome {
     Taken(GrainGuard),
-    /// The grain is locked, by this batch or another.
+    /// The grain is already locked, possibly by the caller's own batch.
     Held,
     /// The twin is not active, commands are already queued for it, or the leadership has ended.
     Behind,
@@ -215,8 +215,8 @@ impl<O: GrainOwner> GrainTable<O> {
         Some(active.grain.install_twin(owner, loaded, self.clock.wall()))
     }
 
-    /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be loaded first, and is
-    /// empty if grains are only in use.
+    /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be
+    /// loaded first. That list is empty if the attempt failed only because grains were in use.
     pub(crate) fn try_lock_all<'a>(
         &self,
         twins: impl Iterator<Item = &'a TwinId>,
@@ -359,7 +359,8 @@ impl<O: GrainOwner> GrainTable<O> {
         }
         let count = reader.packed_count() + gone.iter().map(IndexMap::len).sum::<usize>();
         let gone = (gone, reader.take_packed());
-        // Freeing a million grains takes a second, and the caller drives the next leadership.
+        // Free a large table on another thread: freeing a million grains takes a second, and would delay the start of
+        // the next leadership.
         if count > GRAINS_FREED_INLINE_MAX {
             self.runtime.spawn_blocking(move || drop(gone));
         }

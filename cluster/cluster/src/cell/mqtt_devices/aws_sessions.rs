@@ -43,7 +43,8 @@ impl MqttDevices {
         part.directory.aws_clients().forget_aws_session(sha256, client_id).await
     }
 
-    /// Removes the expired sessions in the cells that this node leads.
+    /// Removes the sessions that have expired or whose certificate is not registered, in the cells that this node
+    /// leads.
     pub async fn sweep_aws_sessions(&self) -> Result<(), Refusal> {
         let mut parts: Vec<CellHandle> = self.cell.node.further_cells.lock().values().cloned().collect();
         parts.push(self.cell.node().first_cell());

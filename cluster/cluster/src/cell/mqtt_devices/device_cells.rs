@@ -30,7 +30,7 @@ use crate::limits::DEVICE_LEADER_LOOK_INTERVAL;
 use crate::node::NodeHandle;
 use crate::node::routing::NodeRole;
 
-/// The cells to which this node's MQTT devices belong. Cheap to clone.
+/// Routes the requests of MQTT devices to this node's replicas of their cells. Cheap to clone.
 #[derive(Clone)]
 pub struct DeviceCells {
     own: CellHandle,
@@ -39,7 +39,7 @@ pub struct DeviceCells {
 }
 
 impl DeviceCells {
-    /// Covers all cells of a node.
+    /// Creates a router over all cells of a node.
     pub fn new(node: &NodeHandle) -> Self {
         Self { own: node.first_cell(), is_single_cell: false }
     }
@@ -131,8 +131,8 @@ impl DeviceCells {
         (!led.is_empty()).then(|| hasher.finish())
     }
 
-    /// The wills that were stored under earlier leaderships of the cells that this node leads. Each comes with the
-    /// current owner clock of its cell.
+    /// The MQTT wills that were stored under earlier leaderships of the cells that this node leads. Each comes with the
+    /// `OwnerClock` that identifies its cell's current leadership.
     pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will, OwnerClock)>, Refusal> {
         let mut left = Vec::new();
         for part in self.led_here() {

@@ -50,8 +50,8 @@ impl CellHandle {
 }
 
 impl GatewayBackend {
-    /// A site's enrolment policy. A missing site gets the default, which enrols nobody. A transient failure is returned
-    /// as an error, since it is no decision.
+    /// A site's enrolment policy. A missing site gets the default, which enrols no device. A transient failure is
+    /// returned as an error, so that it is not mistaken for a refusal to enrol.
     fn enrolment(&self, site: &SiteId) -> Result<EnrolmentPolicy, Refusal> {
         match self.cell.directory.open_site(site) {
             Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
@@ -137,13 +137,13 @@ impl GatewayBackend {
         }
         let find_terms = || self.cell.store.hooks().iter().find_map(|hook| hook.admission(twin, site));
         let mut terms = find_terms();
-        // A further cell may have missed a new template.
+        // A further cell's hooks may not have loaded a new template yet, so catch up with the registry and look again.
         if terms.is_none() && self.cell.id != FIRST_CELL {
             self.cell.registry().wait_until_current().await?;
             self.cell.store.hooks().iter().try_for_each(|hook| hook.follow_registry())?;
             terms = find_terms();
         }
-        // The hooks end with the leadership.
+        // A node that has lost the leadership has no hooks, which must not be mistaken for "no template admits the id".
         self.cell.store.lead()?;
         match terms {
             Some(terms) => self.cell.admit_device(twin, site, terms).await,
@@ -247,7 +247,8 @@ impl GatewayBackend {
         }
     }
 
-    /// This leadership's position in the order of all owners of the site's twins, after confirming the leadership.
+    /// The fencing token of this leadership for the site's twins. A refusal is returned only after the leadership is
+    /// confirmed.
     pub(crate) async fn proven_owner(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         self.cell.directory.proven(|| self.cell.owner_order(site)).await
     }

@@ -1,7 +1,8 @@
-//! Devices without a twin: admits those that a hook vouches for, and lists the others.
+//! Devices without a twin: admits those that a feature's hook accepts, as for a template, and lists the rest as unknown
+//! devices.
 //!
-//! Admission follows an attach that has found no twin, so known devices pay nothing for it. Its bound counts the site's matching twins, and needs no
-//! row.
+//! Admission is tried only after an attach has found no twin, so it costs known devices nothing. The limit on
+//! admissions is enforced by counting the site's twins whose ids match, so no counter has to be stored.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub struct AdmissionTerms {
     pub pattern: IdPattern,
     /// The site must have fewer matching twins than this.
     pub twins_max: usize,
-    /// None of these sites may exist, since the id would be theirs.
+    /// Other sites that templates would assign the id to. The device is not admitted if any of them exists.
     pub rival_sites: Vec<SiteId>,
 }
 
@@ -42,7 +43,7 @@ pub struct UnknownDevice {
     seen_at: Duration,
 }
 
-/// The leader's memory of devices without a twin.
+/// The leader's in-memory state about devices without a twin.
 #[derive(Default)]
 pub(crate) struct NewDevices {
     unknown: Mutex<HashMap<SiteId, BTreeMap<TwinId, UnknownDevice>>>,
@@ -59,7 +60,7 @@ struct AdmissionCount {
     counted: usize,
     /// The devices admitted since the count. A set, so that a retried attach counts once.
     admitted: HashSet<TwinId>,
-    /// The twins are counted again after this time.
+    /// The monotonic time at which this count expires, and the twins must be counted again.
     current_until: Duration,
 }
 

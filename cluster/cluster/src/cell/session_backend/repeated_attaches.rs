@@ -8,9 +8,11 @@ use crate::cell::CellHandle;
 use crate::refusals::unreadable;
 use crate::run_blocking;
 
-/// Returns a result for each attach, in their order. All must be of one site.
+/// Confirms repeated attaches from the twins' stored rows. Returns a result for each attach, in order; `None` if it
+/// cannot be confirmed that way. All attaches must be of one site.
 ///
-/// **Invariant:** a twin without a grain has no change in flight, so its rows are current. Later changes reach the session as events.
+/// **Invariant:** a twin without a grain has no change in flight, so its rows are current. Later changes reach the
+/// session as events.
 pub(super) async fn confirm(
     cell: &CellHandle,
     attaches: Vec<RepeatedAttach>,

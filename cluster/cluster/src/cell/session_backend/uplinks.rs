@@ -92,8 +92,8 @@ impl UplinkView {
 
 impl GatewayBackend {
     /// Returns the uplink's state, and all gateways that take part in sharing it. The state lists at most
-    /// [`NEIGHBOURS_MAX`] gateways, in the order in which they should claim the uplink: the pinned one, the holder,
-    /// then the others in random order.
+    /// [`NEIGHBOURS_MAX`] gateways, in the order in which they should claim the uplink: the pinned gateway, the holder,
+    /// then the remaining gateways in random order.
     fn uplink(&self, site: &SiteId) -> Result<(Uplink, Vec<GatewayName>), Refusal> {
         let row = self.cell.directory.open_site(site)?;
         let mut uplink = row.uplink.to_frame();
@@ -139,7 +139,7 @@ impl GatewayBackend {
     }
 
     /// Sends the uplink's state at once to a participating gateway that has just connected, and schedules a broadcast
-    /// to the others.
+    /// to the site's other gateways.
     pub(crate) fn neighbour_connected(&self, gateway: &GatewayId) {
         if let Ok((uplink, _)) = self.uplink(&gateway.site) {
             self.cell.sessions.send_uplink(gateway, uplink);
@@ -185,7 +185,8 @@ impl GatewayBackend {
     async fn grant(&self, gateway: &GatewayId, claim: Claim) -> Result<bool, Refusal> {
         let site = &gateway.site;
         let row = self.cell.directory.open_site(site)?;
-        // The claim itself shows that the gateway reaches the node.
+        // Only a directly connected gateway with a LAN address may hold the uplink. Its link needs no further check,
+        // since the claim has just arrived over it.
         let has_own = |way: &LinkRoute| matches!(way, LinkRoute::Direct | LinkRoute::Tcp);
         let may = self.cell.sessions.look(gateway, |session, _| {
             session.is_some_and(|session| session.hello.lan.is_some() && has_own(&session.hello.way))

@@ -1,5 +1,5 @@
-//! The device lists of sites whose enrolment is `list`. The ids are registered in advance, so that a gateway cannot
-//! invent more.
+//! The device lists of sites whose enrolment is `list`. The ids are listed in advance, so that a gateway cannot create
+//! twins with other ids.
 //!
 //! The lists are rows of the site's cell. A listed device is registered by its first attach, as with open enrolment.
 
@@ -30,7 +30,7 @@ pub struct DevicesChanged {
     pub total: usize,
 }
 
-/// The effective part of a change of a list.
+/// The additions and removals that actually change a device list.
 struct DeviceListDiff {
     /// The number of ids on the list before the change.
     total: usize,
@@ -111,7 +111,7 @@ impl Sites {
         Ok(DevicesChanged { added: additions, removed: removals, total: total + additions - removals })
     }
 
-    /// Computes the effective part of a change in one scan of the site's list. Blocks.
+    /// Finds which of the additions and removals actually change the site's list, in one scan of it. Blocks.
     fn compare_with_list(
         &self,
         site: &SiteId,

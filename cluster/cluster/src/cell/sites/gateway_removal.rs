@@ -4,10 +4,12 @@
 //! row: see [`super::deletions`]. Then the site's twins are read in pages, and the gateway's twins are deleted by their
 //! grains. Each grain checks the gateway again, so a device that has roamed keeps its twin.
 //!
-//! **Invariant:** a new gateway with the same name is a different gateway, and its devices keep their twins. It can
-//! neither be created nor open a session while a page is being deleted, and the deletion stops once it exists.
+//! **Invariant:** a new gateway with the same name is a different gateway, and its devices keep their twins. The new
+//! gateway can neither be created nor open a session while a page is being deleted, and the deletion stops once it
+//! exists.
 //!
-//! Under a leader of a release without this cascade the deletion stops, and must be requested again.
+//! If a node of an earlier release, which cannot delete a gateway's twins, becomes the leader, the deletion stops and
+//! must be requested again.
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;

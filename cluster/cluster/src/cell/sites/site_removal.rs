@@ -60,8 +60,8 @@ impl Sites {
             && directory.site(site)?.is_none()
             && self.cell.registry().cell_of_site(site)? == Some(self.cell.id)
         {
-            // The registry places the site here, but that request ended before the cell created the site's row. Create
-            // the row, so that the site can be deleted normally.
+            // The registry places the site in this cell, but the request that created the site ended before the cell
+            // wrote the site's row. Create the row, so that the site can be deleted normally.
             directory.put_site(site, SiteChange::default(), None).await?;
         }
         let known = || directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() });
@@ -106,7 +106,8 @@ impl Sites {
         Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
     }
 
-    /// Whether a feature in use may write rows of a site without twins. Only the deletion mark stops such writes, not the gate.
+    /// Whether a feature in use may write rows for a site, even one without twins. Such a site must be marked as being
+    /// deleted, because closing its gate does not stop those writes.
     fn features_write_site_rows(&self) -> bool {
         let is_in_use = |row_type: &RowType| {
             row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)
@@ -166,7 +167,8 @@ impl Sites {
     /// Deletes the rows of all types that a site owns. Idempotent.
     async fn erase_site_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         for row_type in site_owned_types() {
-            // A scan from the start would walk over all that was deleted since the last checkpoint.
+            // Continue from a cursor: a scan from the start would skip over every row deleted since the last
+            // checkpoint.
             let mut after = None;
             loop {
                 let page = self.cell.directory.read_site_rows(row_type, site, after, ENTRY_ROWS_MAX).await?;

@@ -59,7 +59,7 @@ pub struct PlacementView {
     pub moving: Option<String>,
     /// The reason why the site is in its cell, or why its latest move was cancelled.
     pub reason: Option<String>,
-    /// Authority that placed the site in the cell.
+    /// Who chose the site's cell.
     pub by: crate::PlacedBy,
 }
 
@@ -104,7 +104,7 @@ pub struct GatewayView {
     pub status: Option<GatewayStatus>,
     /// Whether the gateway refuses to report here, because it has reported to a newer lineage of this cluster.
     pub left_as_stale: bool,
-    /// The address of the cell's leader, if the gateway reaches other nodes and keeps failing to reach that one.
+    /// The address of the cell's leader, if the gateway reaches other nodes but keeps failing to reach the leader.
     pub unreachable_address: Option<String>,
     /// The SHA-256 of the certificate's public key, in hexadecimal; `None` if the gateway authenticates with a secret.
     pub certificate_sha256: Option<String>,
@@ -320,7 +320,8 @@ impl Sites {
         title: String,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {
-        // Closing the gate waits for this commit like for any other, even if the caller is cancelled.
+        // Hold the site's gate, so that a deletion of the site waits for this commit. If the caller is cancelled during
+        // the commit, the deletion's own barrier still waits for the entry.
         let inside = self.cell.gates.enter(site)?;
         self.open_site(site).await?;
         let product_key = self.cell.node.registry.cluster()?.product_key;

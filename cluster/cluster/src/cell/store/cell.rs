@@ -377,7 +377,7 @@ impl CellStore {
         self.leadership.read().as_ref().map(|leadership| leadership.lead.clone()).ok_or_else(owner_changed)
     }
 
-    /// Reads the clock of the cell's current owner.
+    /// Reads the monotonic clock of the current leadership. Refused if this node does not lead.
     pub(crate) fn time(&self) -> Result<OwnerTime, Refusal> {
         self.leadership.read().as_ref().map(|leadership| leadership.time()).ok_or_else(owner_changed)
     }
@@ -428,8 +428,8 @@ impl CellStore {
 enum BudgetClass {
     /// Needs only memory, while the command is in flight.
     Read,
-    /// Alarms, and the attaches that they wait for. Like [`Self::Rows`], but a share of each budget is reserved for
-    /// them.
+    /// Alarms, the attaches that they wait for, and urgent requests to hooks. Like [`Self::Rows`], but a share of each
+    /// budget is reserved for them.
     Alarms,
     /// Writes, which need memory, dirty state, log space and disk space.
     Rows,

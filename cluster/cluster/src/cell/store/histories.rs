@@ -44,8 +44,8 @@ impl HistoryWriteCache {
             let key = cluster_family::history(&change.twin);
             let stored = if new.is_first { Ok(None) } else { self.latest(reader, lead, &key) };
             let history = stored.and_then(|row| Ok(History::of_incarnation(new.incarnation, row.as_deref())?));
-            // The twin has already changed, so the turn cannot be refused. If the disk caused the error, the storage
-            // has failed and commits nothing more.
+            // Start a new history if the stored one is unreadable: the twin has already changed, so the turn cannot be
+            // refused. If the disk caused the error, the storage has failed and commits nothing more.
             let history = history.unwrap_or_else(|error| {
                 tracing::error!(twin = %change.twin, %error, "failed to read twin history; starting a new history");
                 History::default()

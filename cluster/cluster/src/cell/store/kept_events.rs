@@ -2,14 +2,16 @@
 //! deletes the oldest beyond a size limit.
 //!
 //! Events are stored only if there is or was an observer. The first observer sets a flag in a row, so that later
-//! leaders know. Storage of one kind stops again when there is no observer and the size limit has displaced everything
-//! that was stored when that was first noticed.
+//! leaders keep storing them. Without observers, storage of one kind stops again once the size limit has displaced
+//! every event that was stored when the last observer was found to be gone.
 //!
 //! **Invariant:** an event committed after a subscription began either has a row, or is covered by the number up to
 //! which events are recorded as deleted.
 //!
-//! With rows, observers need no queue or registration: the last event id is an observer's position. A leader of a
-//! release without stored events stores none, and a later `eventsFollow` does not show that gap.
+//! Since the events are rows, observers need no queue or registration: the last event id is an observer's position.
+//!
+//! Mixed releases: a leader of an earlier release stores no events, and the `eventsFollow` of a later replay does not
+//! reveal that gap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,7 +68,8 @@ pub(super) struct EventCounters {
 struct EventKindState {
     /// The kind's bookkeeping, excluding the rows that are being deleted.
     row: KeptKindRow,
-    /// The newest event number at the first deletion that found no observer. `None` while there is an observer.
+    /// The newest event number when a deletion of old events first found no observer. Once deletions pass this number,
+    /// the kind is no longer stored. `None` while there is an observer.
     unobserved_since: Option<EventNo>,
 }
 
@@ -238,8 +241,8 @@ impl EventRetention {
             (lead, numbers.mark)
         };
         if !lead.is_applied(mark) {
-            // The wait is refused if the disk is full. That is safe, since anything acknowledged later follows the flag
-            // in the log.
+            // Ignore a failed wait, as on a full disk. That is safe, since every event acknowledged later follows the
+            // flag that turns on storage in the log.
             let _ = lead.confirmed().await;
         }
         lead.epoch
@@ -271,7 +274,7 @@ impl EventRetention {
                 continue;
             };
             let deleted = if kind == EventKind::Event { &mut events } else { &mut alarms };
-            // The read has logged its error.
+            // Give up if the rows cannot be read. The read has already logged the error.
             let Ok(oldest) = OldestEvents::read(&reader, kind, *deleted, enough).await else { return };
             if oldest.events.is_empty() {
                 // The counted events are still in flight. Wait for their commit and retry once; after that, wait for a

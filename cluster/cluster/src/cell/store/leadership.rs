@@ -37,7 +37,7 @@ use crate::registry::directory::certificates::DeviceCertificateRow;
 use crate::rows::encode;
 
 /// The owner of a cell's grains for one leadership epoch, which lasts while this node leads with an unbroken commit
-/// chain. A grain from an earlier epoch refers to that epoch's owner, so nothing that it submits is ever committed.
+/// chain. A grain from an earlier epoch refers to that epoch's owner, so it can no longer commit anything.
 pub(crate) struct CellLeadership {
     pub(super) cell: Arc<CellStore>,
     pub(super) lead: LeaderHandle,
@@ -223,7 +223,8 @@ impl CellLeadership {
     /// The kind and the row with which an event is stored; `None` if such events are never stored.
     fn row_of_event(&self, event: &TwinEvent) -> Option<(EventKind, Bytes)> {
         let kind = kind_of(event)?;
-        // If the site's row is unreadable, the event counts as the oldest incarnation's, so no later site sees it.
+        // If the site's row is unreadable, use incarnation 0, so that the event is never replayed to a later site with
+        // the same id.
         let incarnation = self.cell.directory.get().and_then(|directory| directory.site_incarnation(&event.site).ok());
         Some((kind, kept_row(event, incarnation.unwrap_or_default())?))
     }
@@ -263,7 +264,8 @@ fn index_change(event: &TwinEvent) -> Option<RowChange> {
     }
 }
 
-/// The progress row that belongs in the entry of a change's step.
+/// The row that records a twin's progress in a change of many twins. It is committed in the same entry as the write to
+/// the twin.
 fn fleet_step_change(twin: &TwinId, FleetStepDone { change, site, touched }: FleetStepDone) -> RowChange {
     /// The one variant of `twin-changes`' progress row that a grain writes.
     #[derive(serde::Serialize)]

@@ -1,7 +1,8 @@
 //! Loads and locks the grains of a transaction.
 //!
-//! **Invariant:** a transaction only tries locks, and releases all if it misses one. It holds none while it waits, so it cannot deadlock with
-//! another transaction, or with an activator, which does wait for one lock while it holds others.
+//! **Invariant:** a transaction never blocks on a grain's lock. If one lock is taken, it releases all others before it
+//! retries. So it cannot deadlock with another transaction, or with an activator, which does wait for one lock while it
+//! holds others.
 
 use std::sync::Arc;
 

@@ -17,7 +17,8 @@ record! {
     /// A device's will, and the term in which it was stored.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub(crate) struct WillRow {
-        /// The term of the leader that stored the will. During that term, this leader serves the device itself.
+        /// The term of the leader that stored the will. A leader of a later term treats the will as left over from a
+        /// connection that it does not have.
         pub(crate) term: u64,
         pub(crate) will: Will,
     }

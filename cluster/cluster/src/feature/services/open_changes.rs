@@ -1,4 +1,4 @@
-//! The range of open changes, which every write of a twin consults.
+//! The range of the changes of many twins that have started and not ended. Every write of a twin consults it.
 
 use twin_consensus::LeaderHandle;
 use twin_core::later_writes::OpenChanges;

@@ -16,7 +16,8 @@ use crate::limits::{
     PACKED_TWINS_PER_GRAIN,
 };
 
-/// The bytes by which the node exceeds its budgets.
+/// The bytes by which the node exceeds the grains' own budget, and the budget that grains share with packed twins and
+/// dirty rows.
 #[derive(Default, PartialEq)]
 struct Excess {
     grains: u64,
@@ -114,9 +115,9 @@ fn row_bytes(owner: &impl GrainOwner) -> u64 {
     budgets.packed_bytes() + budgets.dirty_bytes()
 }
 
-/// Whether grains should be evicted to make room for rows. Once rows fill half of the node's memory, grains get only
-/// half of the rest. They must be evicted early, since the allocator reuses a page for another size only once it is
-/// empty.
+/// Whether grains should be evicted to make room for packed twins and dirty rows. Once those rows fill half of the
+/// node's memory, grains get only half of the rest. Grains must be evicted early, since the allocator reuses a page for
+/// another allocation size only once the page is empty.
 fn is_crowded(budget: &GrainMemory, grain_bytes: u64, row_bytes: u64) -> bool {
     let weight = if row_bytes > budget.bytes_max() { 2 } else { 1 };
     row_bytes + weight * grain_bytes > budget.shared_bytes_max()
