@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_that_panics_is_restarted_alone_and_all_end_with_the_supervisor() {
+    async fn only_the_job_that_panics_is_restarted_and_jobs_end_with_the_supervisor() {
         let (driver, wake, tasks) = (Flaky::default(), Notify::new(), TaskTracker::new());
         let script = async {
             for job in [0, 1] {

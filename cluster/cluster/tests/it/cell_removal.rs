@@ -30,7 +30,7 @@ async fn delete_site(cells: &[CellHandle], site: &SiteId) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn deleting_a_further_cells_site_preserves_version_floors_and_disabled_devices() {
+async fn deleting_a_site_of_a_further_cell_preserves_version_floors_and_disabled_devices() {
     let three = Three::start().await;
     let first = first_of(&three);
     let berlin = add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;

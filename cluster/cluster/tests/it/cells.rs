@@ -110,7 +110,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_cell_creates_twins_while_the_link_between_its_leader_and_the_registrys_is_cut() {
+async fn cell_creates_a_twin_while_its_leader_has_no_direct_link_to_the_registry_leader() {
     let three = Three::start().await;
     let leads_registry = three.active(|_| true).await;
     let berlin = add_cell(&three, "berlin", (leads_registry + 1) % 3).await;

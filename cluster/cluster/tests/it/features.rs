@@ -62,7 +62,7 @@ async fn upgrade(three: &mut Three, at: usize) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_named_feature_requires_all_nodes_and_then_refuses_older_nodes() {
+async fn named_feature_needs_support_on_all_nodes_and_once_used_excludes_older_nodes() {
     let mut three = Three::start().await;
     let require = async |node: &Member| node.cluster.registry().require_feature(Probe::CLUSTER_FEATURE).await;
     for at in 0..2 {

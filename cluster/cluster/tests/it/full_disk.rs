@@ -212,7 +212,7 @@ async fn node_with_a_full_disk_shuts_down_and_keeps_acknowledged_writes() {
 /// replica's timer kept ticking during the stall, the replica's queue would be full of ticks after 104 s, and it would
 /// deadlock.
 #[twin_sim_kernel::test]
-async fn start_resumes_after_a_full_disk_at_any_of_its_writes() {
+async fn node_startup_resumes_after_a_full_disk_stalls_each_of_its_writes() {
     let directory = tempfile::tempdir().unwrap();
     let room = Arc::<Room>::default();
     let open = || {

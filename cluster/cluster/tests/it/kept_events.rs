@@ -137,7 +137,7 @@ async fn oldest_events_are_deleted_over_the_limit_and_replays_report_the_gap() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn event_storage_starts_with_the_first_observer_and_stops_after_unobserved_overflow() {
+async fn event_storage_starts_with_the_first_observer_and_stops_if_it_overflows_without_one() {
     let world = World::with(options()).await;
     world.put("label").await;
     let bytes = |world: &World| world.cluster.stats().kept_event_bytes;

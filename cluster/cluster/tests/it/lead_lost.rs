@@ -35,7 +35,7 @@ async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &Sit
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn old_leaders_interrupted_deletion_spares_the_recreated_site() {
+async fn site_deletion_interrupted_on_a_former_leader_spares_the_recreated_site() {
     let three = Three::start().await;
     let (store, begun) = (site("store-1"), Instant::now());
     let old = loop {
@@ -91,7 +91,7 @@ async fn old_leaders_interrupted_deletion_spares_the_recreated_site() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn site_deletion_is_answered_promptly_when_the_leadership_is_lost() {
+async fn site_deletion_request_is_answered_while_the_leader_is_partitioned() {
     let (three, begun) = (Three::start().await, Instant::now());
     while !partition_leader_during_deletion(&three).await {
         assert!(begun.elapsed() < PATIENCE, "it is never cut off in time");

@@ -27,7 +27,7 @@ async fn write(cells: &[CellHandle], site: &SiteId, changes: &[(u8, Option<u8>)]
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn blocks_that_change_during_their_copy_arrive_and_a_cancelled_copy_is_deleted() {
+async fn series_blocks_changed_during_a_site_move_arrive_and_a_cancelled_copy_is_deleted() {
     let three = Three::start().await;
     add_cell(&three, "berlin", 1).await;
     let cells = Cells::of(&three).await;

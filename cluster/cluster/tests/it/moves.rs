@@ -19,7 +19,7 @@ use twin_transports::server::SessionBackend as _;
 const TWINS: usize = 1000;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn site_moves_between_cells_and_back_with_all_its_data() {
+async fn moved_site_keeps_its_twins_gateways_device_list_and_twin_history() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -97,7 +97,7 @@ async fn site_moves_between_cells_and_back_with_all_its_data() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn move_resumes_after_losing_all_leaders_at_any_step() {
+async fn site_move_survives_leader_changes_in_both_cells_between_its_steps() {
     let mut three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -275,7 +275,7 @@ async fn race_for_id(cells: &Cells, id: &str, sites: &[SiteId], mut random: Rand
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn id_has_one_owner_and_rising_versions_while_moving_sites_compete_for_it() {
+async fn twin_id_belongs_to_one_site_and_its_versions_rise_while_moving_sites_compete_for_it() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -319,7 +319,7 @@ async fn id_has_one_owner_and_rising_versions_while_moving_sites_compete_for_it(
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn ids_of_a_deleted_site_are_free_for_other_sites_and_for_its_successor() {
+async fn twin_ids_of_a_deleted_site_are_free_for_other_sites_and_the_recreated_site() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;

@@ -120,7 +120,7 @@ async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_maj
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_is_never_served() {
+async fn next_leader_finishes_cancelling_a_move_and_a_later_move_ignores_the_abandoned_copy() {
     let (mut three, site) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
     let driver = held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Copied).await;
@@ -146,7 +146,7 @@ async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_is_never
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_arriving_site_is_never_reported_missing() {
+async fn moving_site_is_not_reported_missing_while_its_new_cell_opens_it() {
     let (three, site) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
     for _ in 0..3 {
@@ -178,7 +178,7 @@ async fn an_arriving_site_is_never_reported_missing() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_arriving_site_is_not_reported_missing_by_a_leader_with_a_stale_registry() {
+async fn moving_site_is_not_reported_missing_by_a_new_cell_with_a_stale_registry() {
     let (three, _) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
     let leaders = async || {

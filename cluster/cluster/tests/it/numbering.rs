@@ -33,7 +33,7 @@ async fn a_report_resent_after_a_restart_takes_effect_once() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_roamed_devices_old_gateway_cannot_overwrite() {
+async fn report_from_the_previous_gateway_of_a_roamed_device_is_refused() {
     let world = World::new().await;
     world.put("s").await;
     let (old, new) = (sender("old"), sender("newer"));

@@ -87,7 +87,7 @@ async fn commands_over_the_budget_are_refused_with_a_retry_delay() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn packed_twins_outlast_grains_stay_current_and_are_dropped_with_the_leadership() {
+async fn packed_twins_stay_current_within_the_budget_and_are_dropped_with_the_leadership() {
     // A memory budget that holds a third of the twins as grains.
     let memory = twin_core::grain::GrainMemory::new(600 << 10);
     let world = World::with(ClusterOptions { grain_memory: memory.clone(), ..ClusterOptions::default() }).await;

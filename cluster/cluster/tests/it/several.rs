@@ -80,7 +80,7 @@ async fn renamed_standby_announces_its_address_and_takes_the_name_only_if_free()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn gateways_get_all_node_addresses_only_with_several_nodes() {
+async fn node_addresses_for_gateways_are_listed_only_once_a_second_node_joins() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     until("the first one serves", || first.cluster.is_ready()).await;
@@ -241,7 +241,7 @@ async fn log_is_retained_while_a_node_installs_a_snapshot() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn former_standalone_node_can_be_joined_immediately() {
+async fn nodes_can_join_a_former_standalone_node_whose_log_was_purged() {
     let wires = TestNetwork::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
@@ -275,7 +275,7 @@ async fn former_standalone_node_can_be_joined_immediately() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn offline_node_blocks_no_writes_however_far_it_lags() {
+async fn writes_continue_while_an_offline_node_lags_by_more_than_the_log_holds() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     let away = (leads + 1) % 3;

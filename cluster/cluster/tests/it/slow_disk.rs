@@ -117,7 +117,7 @@ async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn slow_disk_backs_up_only_into_outboxes_which_drain_when_it_recovers() {
+async fn reports_wait_in_outboxes_while_the_node_has_a_slow_disk_and_arrive_afterwards() {
     let store = Store::open().await;
     let before = store.cluster.stats();
     store.disk.be_slow(SLOW);

@@ -27,7 +27,7 @@ async fn three_with_own_runtime() -> (Three, Runtime) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn stalled_further_cell_without_a_successor_is_reported_by_name() {
+async fn stalled_further_cell_is_reported_by_name_if_no_other_node_can_lead() {
     let (three, own) = three_with_own_runtime().await;
     drop(add_cell(&three, "berlin", 0).await);
     for node in &three.nodes[1..] {
@@ -53,7 +53,7 @@ async fn stalled_further_cell_without_a_successor_is_reported_by_name() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn all_leaderships_leave_a_node_whose_commit_thread_is_blocked() {
+async fn node_with_a_blocked_commit_thread_loses_the_leadership_of_both_cells() {
     let (three, own) = three_with_own_runtime().await;
     let (berlin, site) = (add_cell(&three, "berlin", 0).await, SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
@@ -74,7 +74,7 @@ async fn all_leaderships_leave_a_node_whose_commit_thread_is_blocked() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stalled_node_without_a_successor_reports_the_stall() {
+async fn single_node_reports_that_its_commits_have_stalled() {
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();

@@ -30,7 +30,7 @@ async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn leader_with_a_hung_disk_steps_down_and_is_not_counted_as_needed() {
+async fn leader_with_a_hung_disk_steps_down_and_is_shown_as_not_needed_for_the_quorum() {
     let (three, disks) = three_on_disks().await;
     let old = three.active(|_| true).await;
     disks[old].hold();
@@ -88,7 +88,7 @@ async fn faulty_node_steps_down_at_most_once_in_ten_seconds() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn further_cells_leader_steps_down_on_a_hung_or_full_disk() {
+async fn leader_of_a_further_cell_steps_down_on_a_hung_or_full_disk() {
     let (three, disks) = three_on_disks().await;
     let first = three.active(|_| true).await;
     let berlin = add_cell(&three, "berlin", (first + 1) % 3).await;

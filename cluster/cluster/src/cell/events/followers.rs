@@ -92,7 +92,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     #[test]
-    fn follower_is_woken_only_for_its_twin_and_unregisters_on_drop() {
+    fn single_twin_subscriber_is_woken_only_for_its_twin_and_unregisters_on_drop() {
         let followers = Arc::<TwinFollowers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let (mut first, mut second) = (followers.follow(&one).unwrap(), followers.follow(&one).unwrap());
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_are_bounded() {
+    fn number_of_single_twin_subscribers_is_bounded() {
         let followers = Arc::<TwinFollowers>::default();
         let twin = TwinId::new("one").unwrap();
         let mut all: Vec<_> = (0..FOLLOWERS_MAX).map(|_| followers.follow(&twin).unwrap()).collect();

@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_enables_report_events_only_for_its_twin() {
+    fn single_twin_subscriber_enables_report_events_only_for_its_twin() {
         let (observers, _) = observers();
         let _follower = observers.followers().follow(&twin()).unwrap();
         assert!(observers.wants_reports_of(&twin(), None));

@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rolled_back_disk_cannot_pass_for_a_new_boot() {
+    fn hello_from_a_rolled_back_disk_or_a_retired_outbox_is_stale() {
         let stale = HelloKind::Stale { committed: Boot::new(5) };
         assert_eq!(judge(&row(), &hello(1, 4, 4)), stale, "rolled back by two boots");
         assert_eq!(judge(&row(), &hello(1, 5, 6)), stale, "rolled back by one boot: same number, other run");

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn first_gateway_to_reconnect_waits_a_minute_for_a_holder_in_the_same_outage() {
+    fn device_takeover_waits_a_minute_for_a_gateway_that_was_in_the_same_outage() {
         let first_back = OutageRecovery::new(at(1080), Some(at(1000)));
         let waits = |holder, now| first_back.waits_for(holder, at(0), at(now));
         assert!(waits(Holder::OfflineSince(at(1001)), 1139));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_waits_a_minute_for_gateways_that_it_has_not_seen() {
+    fn device_takeover_waits_a_minute_for_a_gateway_that_a_new_leader_has_not_seen() {
         let waits = |offline_since, now| {
             OutageRecovery::new(at(5000), offline_since).waits_for(Holder::Unseen, at(4990), at(now))
         };
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_box_waits_for_an_offline_gateway_only_if_it_started_during_an_outage() {
+    fn new_gateway_delays_a_takeover_from_an_offline_one_only_after_starting_in_an_outage() {
         let waits = |offline_since| {
             OutageRecovery::new(at(5000), offline_since).waits_for(Holder::OfflineSince(at(1000)), at(0), at(5001))
         };

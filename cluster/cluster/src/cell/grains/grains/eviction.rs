@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grains_get_half_of_the_rest_once_rows_fill_half_of_the_memory() {
+    fn grains_get_half_of_the_remaining_memory_once_rows_exceed_the_grain_budget() {
         let budget = GrainMemory::new(400);
         let room = |row_bytes| (0..=700).take_while(|grains| !is_crowded(&budget, *grains, row_bytes)).last();
         assert_eq!([400, 500, 701].map(room), [Some(300), Some(100), None]);
