@@ -1,4 +1,4 @@
-//! Joins connections to the routers that answer their requests.
+//! Builds the actix application that routes a connection's requests.
 
 use std::future::{Ready, ready};
 
@@ -15,7 +15,7 @@ use super::connections::starting::StartupState;
 use super::routes::monitoring::health::{alive, not_ready};
 use super::routing::dispatch::RouterFactory;
 
-/// Builds the application that answers for a service.
+/// Builds the application for one kind of service: the REST API, Azure's API, or the startup placeholder.
 pub(super) fn application(
     serves: ServiceKind,
 ) -> App<

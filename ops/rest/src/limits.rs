@@ -103,8 +103,8 @@ pub const FORWARD_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// duration of an election.
 pub const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of a request to another node on behalf of a client, who waits for all nodes: as long as a client waits for a
-/// slow disk.
+/// Timeout of a request to another node on behalf of a client, who waits for the responses of all nodes. A client
+/// waits equally long for a slow disk.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest response to a request for another node's own data: twice a page of the audit log.
 pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
@@ -112,14 +112,14 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 /// Maximum concurrent observers (open event streams). Each holds a connection, a broadcast receiver and at most one
 /// chunk of events.
 pub const OBSERVERS_MAX: usize = 2_000;
-/// Divisor for the share of site tokens. They get an event stream, an export or memory for a response only while usage
-/// is below the limit divided by this number; the rest is reserved for the back office.
+/// Divisor for the share of site tokens. They get an event stream, an export or memory for a response only while total
+/// usage is below that resource's limit divided by this number; the rest is reserved for the back office.
 pub const SITE_TOKENS_SHARE: usize = 2;
 /// Maximum concurrent event streams of one site's tokens: enough for a store's consoles and screens, and a twentieth of
-/// the share of all sites.
+/// what all site tokens together may open.
 pub const SITE_OBSERVERS_MAX: usize = 50;
-/// Maximum concurrent exports of one site's tokens: half of the share of all sites, and enough for a retry beside an
-/// export whose connection broke.
+/// Maximum concurrent exports of one site's tokens: half of what all site tokens together may run, and enough for a
+/// retry beside an export whose connection broke.
 pub const SITE_EXPORTS_MAX: usize = 2;
 /// Idle time after which an event stream sends a keep-alive comment. The comment keeps proxies from closing the stream,
 /// and frees the slot of an observer that has disconnected, which only a write reveals.
@@ -322,8 +322,8 @@ pub const HALF_CLOSE_GRACE: Duration = Duration::from_secs(5);
 pub const ANSWERS_BUILT_MAX: usize = 8;
 /// Maximum bytes of responses to queries and lists that clients have not read yet: eight of the largest.
 pub const ANSWERS_UNSENT_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Size of the chunks in which a response to a query or list is sent. A response of one chunk is not charged to the
-/// budget: it counts as its connection's buffer.
+/// Size of the chunks in which a response to a query or list is sent. A response of one chunk does not count against
+/// [`ANSWERS_UNSENT_BYTES_MAX`]: it counts as its connection's buffer.
 pub const ANSWER_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Maximum concurrent exports. Each holds a page and a few chunks.
@@ -342,17 +342,20 @@ pub const BACKUP_CHUNKS_MAX: usize = 2;
 /// How long a client may leave a backup's data unread. `twinctl` uploads the backup to an object store: it allows five
 /// minutes for each part, starts retries for one more minute, and allows the last attempt five minutes as well.
 pub const BACKUP_UNREAD_TIMEOUT: Duration = Duration::from_secs(700);
-/// How long a backup waits for transfers in progress, and then for the points of all cells. A message waits 3 s for another cell.
+/// How long a backup waits for transfers (moves of devices, and messages between sites) to finish, and then for each
+/// cell to fix its point in time. A message's transfer waits up to 3 s for another cell.
 pub const BACKUP_HOLD_WAIT: Duration = Duration::from_secs(10);
-/// Longest hold of a cell's transfers, in case the coordinating node has died. The transfers then resume and the backup
-/// fails.
+/// Longest time for which a backup pauses a cell's transfers of devices and messages, in case the coordinating node has
+/// died. The transfers then resume and the backup fails.
 pub const BACKUP_HOLD_MAX: Duration = Duration::from_secs(20);
-/// How long a cell keeps its point for a backup of several cells. Meanwhile the state file grows by every page that is replaced.
+/// How long a cell keeps its point-in-time view for a backup of several cells. Meanwhile the state file grows by every
+/// page that is replaced.
 pub const BACKUP_POINT_KEPT_FOR: Duration = Duration::from_secs(120);
 /// Interval at which a backup polls the cells that it has copied for changed rows. At full load, a cell reaches its
 /// limit of tracked rows in ten seconds.
 pub const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Keys in one request to read rows again: at most 600 KB, which is below [`BODY_BYTES_MAX`].
+/// Maximum keys in one request with which a backup reads rows from a cell again: at most 600 KB, which is below
+/// [`BODY_BYTES_MAX`].
 pub const BACKUP_REREAD_KEYS_MAX: usize = 4096;
 /// `Retry-After` of a backup that is refused because another is in progress, or because none is possible at the moment.
 pub const BACKUP_RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -368,7 +371,7 @@ pub const CHANGE_WAVES_MAX: usize = 16;
 pub const CHANGE_WAVE_SITES_MAX: usize = 1000;
 /// Longest line of a change's list, in bytes: more than its patch may have.
 pub const CHANGE_LINE_BYTES_MAX: usize = 64 * 1024;
-/// Lines of a list that are looked up and committed together.
+/// Lines of a change's list that are looked up and committed together.
 pub const CHANGE_LINES_AT_ONCE: usize = 512;
 /// Maximum list files that a node holds in memory at a time. The largest takes about 600 MB while it is parsed.
 pub const LIST_FILES_MAX: usize = 2;

@@ -35,7 +35,7 @@ pub(crate) struct AnswerMemory {
 /// lack its majority, and a merge waits for its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Queue {
-    /// `None`: all cells.
+    /// The cell that the requests read, or `None` if they read all cells.
     cell: Option<CellId>,
     is_stale: bool,
     is_site_token: bool,

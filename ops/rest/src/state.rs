@@ -120,8 +120,8 @@ pub(crate) struct SharedState {
     pub(crate) certificates: Arc<NodeCertificates>,
     /// Bounds the open event streams.
     pub(crate) observers: Arc<Semaphore>,
-    /// Bounds the event streams that this node merges from all cells. Separate from `observers`, because their parts
-    /// need permits there.
+    /// Bounds the event streams that this node merges from all cells. Separate from `observers`, because the stream of
+    /// each cell needs a permit from `observers`.
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
     /// The number of permits of `observers`, and of `observers_of_all_cells`.
     pub(crate) observers_max: usize,
@@ -131,14 +131,14 @@ pub(crate) struct SharedState {
     pub(crate) site_streams: SiteStreams,
     /// Bounds the batches in progress.
     pub(crate) batches: Arc<Semaphore>,
-    /// Bounds the batches that this node splits among cells. Separate from `batches`, because their parts need permits
-    /// there.
+    /// Bounds the batches that this node splits among cells. Separate from `batches`, because each cell's part needs a
+    /// permit from `batches`.
     pub(crate) split_batches: Arc<Semaphore>,
     /// Bounds the line-delimited changes of sites' device lists, which are held in memory.
     pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports in progress.
     pub(crate) exports: Arc<Semaphore>,
-    /// Permits to hold a price list in memory.
+    /// Bounds the list files of changes, such as price lists, that are held in memory.
     pub(crate) list_files: Arc<Semaphore>,
     /// The program that parses workbooks.
     pub(crate) workbook_reader: Arc<Path>,

@@ -1,4 +1,4 @@
-//! Continues the traces of callers.
+//! Links this node's tracing spans to a caller's distributed trace.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
     join(span, &TraceContextPropagator::new().extract(&carrier));
 }
 
-/// See [`continue_trace`].
+/// Makes `span` a child of the remote span in `parent`, if that is valid.
 pub(crate) fn join(span: &tracing::Span, parent: &Context) {
     let remote = parent.span().span_context().clone();
     if remote.is_valid() && span.set_parent(parent.clone()).is_err() {

@@ -154,7 +154,7 @@ impl MergedExport {
     /// If a site moved between cells meanwhile, the lines could miss or duplicate it. They are then discarded, and all
     /// streams restart after the last line sent.
     async fn next_chunk(&mut self) -> Vec<u8> {
-        // The hold on site moves lasts for one chunk only, so that a slow client delays no move.
+        // Site moves are paused for one chunk only, so that a slow client delays no move.
         let mut hold = None;
         loop {
             let sent = self.sent.clone();

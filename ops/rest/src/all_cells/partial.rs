@@ -19,7 +19,7 @@ pub(crate) const PARTIAL: &str = "partial";
 /// Tracks the cells that one response omits.
 pub(super) struct Omissions {
     pub(super) are_allowed: bool,
-    /// Whether the route supports the parameter. Routes on Azure's port do not.
+    /// Whether the route supports `?partial=true`. Routes on Azure's port do not.
     are_offered: bool,
     cells: RefCell<BTreeSet<CellId>>,
 }

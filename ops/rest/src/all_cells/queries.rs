@@ -132,7 +132,7 @@ pub(crate) async fn ask_all_cells(
     }
     let ask_once = async || {
         let mut cells = rest.cluster.own_cells()?;
-        // Devices have no modules.
+        // A query of modules needs no cell: modules are not supported, so its result is empty.
         cells.retain(|_| ask.question.collection() == QueriedCollection::Devices);
         let part = async |cell| Ok((cell, ask_cell(rest, request, cell, &asked).await?));
         let parts = cells.into_iter().map(|cell| omissions.part(rest, (cell, asked.is_stale), part(cell)));

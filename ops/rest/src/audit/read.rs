@@ -1,7 +1,7 @@
 //! Reads the audit log, newest first.
 //!
-//! From files that are newer than a page, the page needs only which of its changes have their outcome there. That is
-//! cached for each full file, so that reading all pages takes time linear in the size of the log.
+//! A page hides the start line of a change whose outcome is logged, possibly in a newer file. So each full file's list
+//! of finished changes is cached, and reading all pages takes time linear in the size of the log.
 
 use std::collections::{HashMap, HashSet};
 use std::io;

@@ -210,7 +210,8 @@ impl SecurityMonitor {
         self.0.audit.note(record);
     }
 
-    /// Logs an edit that came through a gateway, or only counts it if the gateway has used up its lines.
+    /// Logs an edit that came through a gateway, or only counts it if the gateway has reached its hourly limit of audit
+    /// lines.
     pub fn edited(&self, gateway: GatewayId, record: Record) {
         if self.0.edits.lock().admit(gateway) {
             self.0.audit.note(record);

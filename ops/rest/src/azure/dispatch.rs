@@ -106,7 +106,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
     if let Some(detail) = device_route(request.path()) {
         return request.error_response(HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail));
     }
-    // The SDK for Java has no PATCH.
+    // Azure's SDK for Java cannot send PATCH, and sends POST with an override header instead.
     if *request.method() == Method::POST && request.headers().get(OVERRIDE).is_some_and(|method| method == "PATCH") {
         request.head_mut().method = Method::PATCH;
     }

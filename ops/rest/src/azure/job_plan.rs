@@ -135,7 +135,8 @@ fn read_method(
     let member = "connectTimeoutInSeconds";
     let connect_timeout = seconds(given.remove(member), member, Duration::ZERO..=METHOD_TIMEOUT_MAX)?;
     job.connect_timeout_ms = connect_timeout.unwrap_or_default().as_millis() as u64;
-    // Earlier releases read only the value, and a stored null reads back as no payload.
+    // Earlier releases read only `payload`, and a stored null reads back as no payload. So the job also stores the
+    // payload's text whenever `payload` does not reproduce it.
     let is_storable =
         |value: &Value| *value != Value::Null && check_payload_within(value, "method call", CALL_BYTES_MAX).is_ok();
     let payload = written.to_value().ok().filter(is_storable);

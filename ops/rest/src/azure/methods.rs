@@ -53,14 +53,15 @@ pub(super) async fn call(
         return call_device(&request, &rest, &twin, call).await;
     }
     let until = Instant::now() + connects_within;
-    // Follow the twin before the first attempt, so that a device that connects right after it is not missed.
+    // Subscribe to the twin's changes before the first attempt, so that a device that connects right after that attempt
+    // is not missed.
     let mut follower = follow(&rest, &twin)?;
     loop {
         let mut calling = pin!(call_device(&request, &rest, &twin, call.clone()));
         let answer = tokio::select! {
             answer = &mut calling => answer,
             () = sent.cancelled() => {
-                // The call was sent. Release the follower, since the device may take an hour to answer.
+                // The call was sent. End the subscription, since the device may take an hour to answer.
                 drop((call, follower));
                 return calling.await;
             }

@@ -28,7 +28,7 @@ pub(super) fn code(problem: &HttpProblem) -> (u32, &'static str) {
         ("twin-not-found", _) => (404_001, "DeviceNotFound"),
         ("device-exists" | "other-site", _) => (409_001, "DeviceAlreadyExists"),
         ("change-not-found", _) => (404_002, "JobNotFound"),
-        // Azure's SDKs know no 403 of this kind.
+        // 403 becomes 401, since Azure's SDKs have no 403 error for missing permissions.
         (_, 401 | 403) => (401_003, "IotHubUnauthorized"),
         (_, 412) => (412_001, "PreconditionFailed"),
         (_, 413) => (413_001, "MessageTooLarge"),

@@ -56,7 +56,7 @@ routes! {
     }
 }
 
-/// The SDKs for C# and Node end the registry's path with a slash.
+/// Also serves the route with a trailing slash, which Azure's SDKs for C# and Node.js append to the registry's path.
 fn with_trailing_slash(route: Route) -> [Route; 2] {
     let with_slash = Route { path: format!("{}/", route.path), ..route.clone() };
     [route, with_slash]

@@ -96,7 +96,8 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
     let _cut = timeout(STOP_TIMEOUT, connections.wait()).await;
 }
 
-/// A forwarded connection, which the REST reads and writes.
+/// A connection that did not arrive at the REST server's own listener: from a standby if `BY_STANDBY`, otherwise from a
+/// client of Azure's API.
 struct ForwardedConnection<const BY_STANDBY: bool> {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,

@@ -143,7 +143,7 @@ impl RestServer {
         &self.workers
     }
 
-    /// The entry point for streams that other nodes open to this REST.
+    /// The entry point for streams that other nodes open to this REST server.
     pub fn forwarded(&self) -> &ForwardedStreams {
         &self.forwarded
     }

@@ -151,7 +151,7 @@ impl CellMetricsWriter<'_, '_> {
         let losses = |cell: &CellMetrics| Some(cell.overview.as_ref()?.losses_survived.unwrap_or_default() as u64);
         self.gauge("twinmesh_losses_survived", help, losses)?;
         let lag = |cell: &CellMetrics| {
-            // A further cell has replicas only on its voters.
+            // A cell other than the first has replicas only on its voters.
             let copies = cell.overview.as_ref()?.nodes.iter().filter(|node| cell.is_first || node.voter);
             Some(copies.filter_map(|node| node.lag_entries).max().unwrap_or_default())
         };

@@ -8,7 +8,8 @@ use twin_content::Contents;
 
 use super::collected::MetricWriter;
 
-/// Writes the registry's totals, and this node's quota and counters. A value that cannot be read is left out.
+/// Writes the number and size of all content files, and this node's quota and counters. A value that cannot be read is
+/// left out.
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let contents = cluster.feature::<Contents>();
     if let Ok(totals) = contents.totals() {

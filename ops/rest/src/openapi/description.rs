@@ -52,9 +52,10 @@ pub(super) fn description() -> Value {
     let text = serde_json::to_string(&openapi).expect("plain data always encodes");
     let mut description: Value = serde_json::from_str(&text).expect("the description was just encoded");
     description["paths"] = paths;
-    // Requests refuse unknown members here. The type cannot declare that, because clients also parse responses with it.
+    // A request's `ChangeMethod` must not have unknown members. The Rust type cannot declare that, because clients also
+    // parse responses with it.
     description["components"]["schemas"]["ChangeMethod"]["additionalProperties"] = false.into();
-    // The remaining members depend on the kind of definition.
+    // A definition has further members, which depend on its kind.
     description["components"]["schemas"]["Definition"]["additionalProperties"] = true.into();
     normalise(&mut description);
     description
@@ -68,7 +69,7 @@ pub(crate) fn operation_of<P: utoipa::Path + Tags<'static> + SchemaReferences>(s
     operation
 }
 
-/// Adds what follows from a route's path, scope and idempotency.
+/// Adds the parameters, errors and security requirement that follow from a route's path, scope and idempotency.
 fn complete(operation: &mut Operation, route: &Route, path: &str) {
     let part = path.strip_prefix("/api/v1/twins/{id}").map(|rest| rest.split('/').nth(1));
     let is_conditional = matches!(part, Some(None | Some("tags" | "desired" | "reported")));

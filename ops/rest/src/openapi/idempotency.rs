@@ -6,20 +6,20 @@ use utoipa::openapi::{RefOr, ResponseBuilder};
 
 use super::description::text_parameter;
 
-/// The effect of a key on a write of a twin.
+/// Describes the effect of an idempotency key on a write of a twin.
 pub(crate) const TWIN_KEYS: &str = "A client-chosen key that makes this write safe to retry. A retry with the same key has no further effect and \
      gets the original response, with `Idempotency-Replayed: true`. Reusing the key with a different body or \
      precondition gets 422. A twin keeps eight keys for writes, each for at least five minutes; while all eight are \
      in use, a write with a new key gets 429. Deleting a twin deletes its keys, so a PUT that is retried after a \
      DELETE recreates the twin. Send an etag in `If-Match` so that a retry cannot affect a recreated twin";
 
-/// The effect of a key on a request that creates a secret.
+/// Describes the effect of an idempotency key on a request that creates a secret.
 pub(crate) const CREDENTIAL_KEYS: &str = "A client-chosen key that prevents duplicates. A retry creates nothing and gets 409 `idempotency-key-spent`, because \
      secrets are not stored and cannot be shown again; the response explains how to proceed. Reusing the key with a \
      different body gets 422 `idempotency-key-reused`. Eight keys are kept per gateway and 64 for tokens, each for at \
      least five minutes; while all are in use, a new key gets 429";
 
-/// Adds the header to an operation, with the related responses. `what` describes the key's effect.
+/// Adds the `Idempotency-Key` header to an operation, with the related responses. `what` describes the key's effect.
 pub(super) fn describe_key(operation: &mut Operation, what: &str) {
     let pattern = r#"^(?!\.{1,2}$)([!#-\[\]-~]{1,64}|"[!#-\[\]-~]{1,64}")$"#;
     let parameter = text_parameter("Idempotency-Key", ParameterIn::Header, what, (1, 66, pattern));

@@ -42,7 +42,8 @@ impl PartialSchema for SectionInput {
 impl PartialSchema for ValueInput {
     fn schema() -> RefOr<Schema> {
         let of = |kind: Type| ObjectBuilder::new().schema_type(kind);
-        // A reference to this schema would be exact, but neither the Python nor the TypeScript generator supports a recursive union.
+        // A recursive reference to this schema would be exact for array elements, but neither the Python nor the
+        // TypeScript generator supports a recursive union.
         let element =
             ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some(format!("A `{VALUE_INPUT}`.")));
         let any = AnyOfBuilder::new()

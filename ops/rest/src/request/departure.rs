@@ -18,7 +18,8 @@ pub(crate) async fn has_gone(request: &HttpRequest) {
     sleep_until(Instant::now() + HALF_CLOSE_GRACE).await;
 }
 
-/// The response for a client that has only closed its sending side.
+/// The 408 for a request that was cancelled because its client closed the connection. Only a client that half-closed
+/// can still read it.
 pub(crate) fn client_left() -> HttpProblem {
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection")
 }

@@ -132,7 +132,7 @@ pub(crate) fn time(at: WallTime) -> Option<String> {
     (at.get() != 0).then(|| rfc3339(at))
 }
 
-/// Has the device's gateway declared it offline?
+/// Whether the device's gateway has declared it offline.
 pub(crate) fn is_declared_offline(document: &TwinDocument) -> bool {
     document.availability.as_ref().is_some_and(|stored| stored.declared.is_offline())
 }

@@ -25,12 +25,12 @@ const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
 
 const BAD_KEY: &str = "bad-idempotency-key";
 
-/// Parses a key from text, such as a member of a body.
+/// Parses an idempotency key from text, such as a member of a body.
 pub(crate) fn key_of_text(text: &str) -> Result<IdempotencyKey, HttpProblem> {
     IdempotencyKey::new(text).map_err(|error| HttpProblem::bad_request(BAD_KEY, error.to_string()))
 }
 
-/// The request's key, with or without the quotes that RFC 9651 puts around a string.
+/// Parses the request's idempotency key, with or without the quotes that RFC 9651 puts around a string.
 pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpProblem> {
     let mut given = headers.get_all(KEY);
     let Some(value) = given.next() else { return Ok(None) };
@@ -47,7 +47,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpPro
     key_of_text(bare).map(Some)
 }
 
-/// Does the request say that an earlier attempt may still arrive?
+/// Whether the `Idempotency-Retry` header says that an earlier attempt has an unknown outcome, and so may still arrive.
 pub(crate) fn is_retry(headers: &HeaderMap) -> Result<bool, HttpProblem> {
     match headers.get(RETRY).map(HeaderValue::as_bytes) {
         None | Some(b"false") => Ok(false),
@@ -59,7 +59,8 @@ pub(crate) fn is_retry(headers: &HeaderMap) -> Result<bool, HttpProblem> {
     }
 }
 
-/// Refuses a key on a route that would not store it. Ignoring it would falsely promise that a retry is safe.
+/// Refuses an idempotency key on a route that would not store it. Ignoring it would falsely promise that a retry is
+/// safe.
 pub(crate) fn refuse_key(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     if !request.headers().contains_key(KEY) {
         return Ok(());
@@ -76,8 +77,8 @@ pub(crate) fn once(change: TwinCommand, key: Option<IdempotencyKey>) -> TwinComm
     }
 }
 
-/// The request's key, if any, with a fingerprint of `kind` and of the arguments in `asked`. For writes that are not
-/// twin commands.
+/// The request's idempotency key, if any, with a fingerprint of `kind` and of the arguments in `asked`. For writes that
+/// are not twin commands.
 pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result<Option<KeyedChange>, HttpProblem> {
     let Some(key) = key(request.headers())? else { return Ok(None) };
     let mut parts = FingerprintHasher(Context::new(&SHA256));
@@ -89,7 +90,7 @@ pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result
 }
 
 /// Hashes a command's effect and precondition, independently of its JSON formatting. Fingerprints are stored with
-/// twins, so the hashed input may change only together with the version in its first part.
+/// twins, so the hashed input may change only together with the version number that it starts with, as in `"steer 1"`.
 fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
     let mut parts = FingerprintHasher(Context::new(&SHA256));
     match change {
@@ -106,7 +107,7 @@ fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
             parts.section(desired.as_ref());
             parts.condition(precondition);
         }
-        // No other command takes a key; the twin refuses it.
+        // No other command accepts an idempotency key: the twin refuses such a command.
         _ => {}
     }
     if let TwinCommand::PutBriefly { credentials: Some(credentials), .. } = change {
@@ -133,8 +134,8 @@ impl FingerprintHasher {
     }
 
     fn put(&mut self, site: Option<&SiteId>, sections: [Option<&Value>; 2], precondition: &Precondition) {
-        // Version 1 treated an omitted section as empty. Leaving a section unchanged is a different request, so it gets
-        // version 2.
+        // The fingerprint format `put 1` treats an omitted section as empty. Leaving a section unchanged is a different
+        // request, so it uses `put 2`.
         let has_both = sections.iter().all(Option::is_some);
         self.add(if has_both { "put 1" } else { "put 2" });
         self.add(site.map_or("", |site| site.as_str()));

@@ -19,7 +19,7 @@ use crate::routing::caller::{Caller, Credential};
 /// Content type of every error.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// An HTTP error. Boxed, to keep the `Result`s small in which it is the rare case.
+/// An HTTP error. Boxed, so that a `Result` with this error type stays small.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpProblem(Box<HttpProblemFields>);
 

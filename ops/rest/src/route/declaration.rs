@@ -17,7 +17,7 @@ pub(crate) type Schemas = Vec<(String, RefOr<Schema>)>;
 /// Builds a route's OpenAPI operation, and adds the schemas that it refers to.
 pub(crate) type Describe = fn(&mut Schemas) -> Operation;
 
-/// One method of one path.
+/// The declaration of a route: an HTTP method and path, with its handler and its rules for access and forwarding.
 #[derive(Clone)]
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -28,7 +28,8 @@ pub(crate) struct Route {
     pub(crate) site_tokens: SiteTokens,
     pub(crate) idempotency: Idempotency,
     pub(crate) handler: ErasedHandler,
-    /// With this query parameter, any node that has a replica of the cell answers.
+    /// A query parameter that turns forwarding off: if the request has it, any node that has a replica of the cell
+    /// answers.
     pub(crate) local_with: Option<&'static str>,
     pub(crate) traits: &'static [RouteTrait],
     /// `None` if the route is not in the OpenAPI description.

@@ -1,4 +1,4 @@
-//! The choices that a route's declaration makes.
+//! The policies that a route declares: its token scope, its cell, and its handling of site tokens and idempotency keys.
 
 use twin_cluster::tokens::TokenScope;
 
@@ -58,16 +58,17 @@ pub(crate) enum CellOf {
     SiteInBody,
 }
 
-/// How a route is limited for a token or person with one site, or a group of sites.
+/// How a route restricts a caller (a token or a person) who is limited to one site or a group of sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SiteTokens {
-    /// The route refuses such a token.
+    /// The route refuses a caller who is limited to sites.
     Refused,
-    /// The route is about the token itself.
+    /// The route only concerns the caller's own token, so it needs no restriction.
     OwnToken,
     /// The handler reaches twins only through a limited [`ClusterAccess`](crate::ClusterAccess).
     ClusterAccess,
-    /// The query parameter `site` must be one of the caller's sites. It is added for a caller with one site; the handler limits a group.
+    /// The query parameter `site` must be one of the caller's sites. If it is absent, it is added for a caller with one
+    /// site; for a caller with a group of sites, the handler filters the results.
     SiteParameter,
     /// The path must name one of the caller's sites.
     SiteInPath,
@@ -80,23 +81,25 @@ pub(crate) enum Idempotency {
     Ignored,
     /// The handler stores the key with its change. The text describes the key's effect in the OpenAPI description.
     Keyed(&'static str),
-    /// A key is refused, because ignoring it would promise a safe retry. The text names the operation, and says how to retry it.
+    /// An idempotency key is refused, because ignoring it would promise a safe retry. The text names the operation in
+    /// the error, and may say how to retry it.
     Refused(&'static str),
 }
 
 /// A property of a few routes that forwarding, limits or the audit log must know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteTrait {
-    /// The request changes nothing, but its body decides how much work it is. It is not retried if its node is lost.
+    /// The request changes nothing, but its body decides how expensive it is. It is not retried if the node that serves
+    /// it is lost.
     Query,
     /// The body is a price list. Forwarding ends when the client disconnects.
     ListFile,
     /// The response is a backup, which must not delay Raft's messages between nodes.
     Backup,
-    /// The response is an export, which must not delay Raft's messages between nodes. Site tokens have a share of the
-    /// exports.
+    /// The response is an export, which must not delay Raft's messages between nodes. Site tokens may use only a share
+    /// of the concurrent exports.
     Export,
-    /// The response is an event stream, of which site tokens have a share.
+    /// The response is an event stream. Site tokens may use only a share of the concurrent event streams.
     EventStream,
     /// The request continues an operation that is already in the audit log.
     Unaudited,

@@ -1,4 +1,4 @@
-//! The bearer token that everything under `/api/v1` needs.
+//! Authenticates the bearer token that every route under `/api/v1` needs.
 
 use actix_web::HttpRequest;
 use actix_web::dev::ServiceRequest;
@@ -80,7 +80,8 @@ pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<Caller
         .map_err(|_| refused("the token has just expired or been revoked"))
 }
 
-/// Turns the password of Basic authentication into a bearer token, for senders that offer nothing else. The user name is ignored.
+/// Turns the password of Basic authentication into a bearer token, for clients that support only Basic authentication.
+/// The user name is ignored.
 pub(super) fn take_basic_password(headers: &mut HeaderMap) {
     let bearer = || {
         let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;

@@ -85,7 +85,8 @@ impl Caller {
         self.rights.scope
     }
 
-    /// The problem for a running request on a route of this scope, if the caller has lost access since it began.
+    /// Returns the error with which to end a running request, if the caller has lost the scope `needed` or some of
+    /// their sites since the request began.
     pub(super) fn withdrawal(&self, cell: &CellHandle, needed: TokenScope) -> Option<HttpProblem> {
         let (status, code) = match self.again(cell) {
             Ok(now) if now.rights.include(&self.rights, needed) => return None,
@@ -103,7 +104,7 @@ impl Caller {
         ))
     }
 
-    /// Is the credential still valid, and does it give the same rights?
+    /// Whether the credential is still valid, and gives the same rights.
     pub(super) fn is_current(&self, cell: &CellHandle) -> bool {
         self.again(cell).is_ok_and(|now| now.rights == self.rights)
     }

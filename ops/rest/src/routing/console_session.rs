@@ -1,20 +1,23 @@
 //! Authenticates the console's requests, whose token is in a cookie or in the header `Twinmesh-Console`.
 //!
-//! The console leaves `Authorization` to a reverse proxy with basic authentication. The node that receives a request moves the token there, so
-//! other nodes, also of older releases, see an ordinary bearer token.
+//! The console does not set `Authorization`, so that a reverse proxy can use it for basic authentication. The node that
+//! receives a request moves the token into `Authorization`, so other nodes, also of older releases, see an ordinary
+//! bearer token.
 //!
-//! **Invariant:** the cookie counts only beside that header. A page of another origin cannot add the header, because no node grants a CORS
-//! preflight. This is the CSRF check; `SameSite=Strict` alone would admit other ports and sibling hosts.
+//! **Invariant:** the cookie is accepted only together with `Twinmesh-Console`. A page of another origin cannot add
+//! that header, because no node grants a CORS preflight. This is the CSRF check; `SameSite=Strict` alone would admit
+//! other ports and sibling hosts.
 
 use actix_web::dev::ServiceResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE};
 
-/// Holds `session` to use the cookie, or else `Bearer <token>`.
+/// The console's authentication header. Its value is `session` to use the cookie, or else `Bearer <token>`.
 const CONSOLE_HEADER: HeaderName = HeaderName::from_static("twinmesh-console");
 const COOKIE_NAME: &str = "twinmesh-session";
 
-/// Replaces `Authorization` by the token of a console's request. Returns whether that header held a proxy's credentials.
+/// For a request from the console, replaces `Authorization` by the console's token. Returns whether `Authorization`
+/// held a proxy's credentials.
 pub(super) fn authorize(headers: &mut HeaderMap) -> bool {
     let Some(given) = headers.remove(CONSOLE_HEADER).next() else { return false };
     let has_proxy_credentials = headers.remove(AUTHORIZATION).next().is_some();

@@ -85,8 +85,8 @@ impl Service<ServiceRequest> for Router {
             None => self.public.find(path),
         };
         if found.is_none() && below.is_none() && request.conn_data::<FromStandbyMarker>().is_some() {
-            // A forwarded request that matches no public route and is outside the API arrived at the standby's port for
-            // Azure's API.
+            // A forwarded request that is outside `/api/v1` and matches no public route must have arrived at the
+            // standby's port for Azure's API.
             return self.azure.call(request);
         }
         let rest = self.rest.clone();

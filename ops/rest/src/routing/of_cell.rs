@@ -2,7 +2,8 @@
 //! forwards the request to the cell's leader.
 //!
 //! **Invariant:** an outdated replica leads to a cell that refuses the request temporarily, never to one that wrongly
-//! responds "not found". Each cell knows which sites have left it, and the first cell also knows what the others have.
+//! responds "not found". Each cell knows which sites have left it, and the first cell also knows which sites and twins
+//! the other cells have.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -92,7 +93,7 @@ pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mu
     of_cell
 }
 
-/// Is the request for all cells together?
+/// Whether the request is for all cells together.
 fn is_for_all(rest: &RestState, route: &Route, request: &ServiceRequest) -> Result<bool, HttpProblem> {
     Ok(rest.cluster.has_further_cells()
         && match route.cell {
@@ -109,7 +110,8 @@ pub(crate) fn forwarded_cell(request: &ServiceRequest) -> Option<CellId> {
 }
 
 async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
-    // The first cell refuses a token whose scope is insufficient, so its holder learns nothing about the others.
+    // Route a token with an insufficient scope to the first cell, which refuses it. Its holder then learns nothing
+    // about the other cells.
     if route.scope != Scope::Public && Some(admit(rest, request).await?.scope()) < route.scope.of_token() {
         return Ok(FIRST_CELL);
     }

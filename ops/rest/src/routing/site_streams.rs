@@ -1,5 +1,5 @@
-//! The share of event streams and exports that site tokens may hold: all together, so that stores cannot shut the back office out, and
-//! those of each site, so that one store cannot shut the others out.
+//! Limits the event streams and exports of site tokens. One limit covers all site tokens together, so that stores
+//! cannot lock out the back office. Another covers each site, so that one store cannot lock out other stores.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_EXPORTS_MAX, SITE_OBSER
 use crate::request::problem::HttpProblem;
 use crate::route::{Route, RouteTrait};
 
-/// The holder of a share of streams.
+/// The callers whose open streams count against one limit.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) enum StreamHolder {
     /// All callers that have only this site.
@@ -81,7 +81,8 @@ pub(super) fn admit_stream(
             format!("{share} {what} are open, which is the limit for tokens restricted to a site; try again later");
         return Err(busy(detail, share));
     }
-    // A node with few open files has a small share, and one site must not fill that either.
+    // Cap one site at half of the site tokens' share, so that it cannot fill the share if `observers_max` is configured
+    // low.
     let limit = site_max.min(share.div_ceil(2));
     let permit = rest.site_streams.try_acquire((holder.clone(), what), limit);
     let detail = || match holder {

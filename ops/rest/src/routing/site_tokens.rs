@@ -1,7 +1,7 @@
 //! Limits a request to its caller's site or group of sites, as each route declares.
 //!
-//! **Invariant:** a route that needs scope `operate` refuses such a caller, whatever it declares. The node that serves
-//! the request enforces this, whichever node received it.
+//! **Invariant:** a route that needs scope `operate` refuses a caller who is limited to sites, whatever the route
+//! declares. The node that serves the request enforces this, whichever node received it.
 
 use std::rc::Rc;
 
@@ -27,7 +27,8 @@ use crate::request::query::parameters;
 use crate::request::segments::site_id;
 use crate::route::{Route, Scope, SiteTokens};
 
-/// The cell for a caller with one site: that of the site, whatever the request names. `None`: the caller has a group, or all sites.
+/// Returns the cell that serves a caller who is limited to one site, whatever the request names: the site's cell, or
+/// the first cell if the route does not serve sites' data. `None`: the caller has a group of sites, or all sites.
 ///
 /// # Errors
 /// 401, or the registry cannot be read.
@@ -88,7 +89,7 @@ pub(crate) fn confine(
         _ => StreamHolder::Caller(caller.name().into(), rest.cell),
     };
     if let Some(permit) = admit_stream(rest, route, holder)? {
-        // The guard moves it into the body of the response.
+        // `guard` moves the permit into the response body, which holds it until the stream ends.
         request.extensions_mut().insert(permit);
     }
     let mut data = Extensions::new();
@@ -136,10 +137,12 @@ pub(super) fn outside_site(reach: &SiteReach) -> HttpProblem {
     HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }
 
-/// The site of a twin that is PUT. Where the body names none, that is the caller's only site, or the twin's own within the caller's group.
+/// Returns the site for a PUT of a twin. If the body names none, that is the caller's only site or, for a caller with a
+/// group of sites, the existing twin's site. `None`: the body names none, and the caller has all sites.
 ///
 /// # Errors
-/// 403: the body names a site that is not the caller's. 422: it names none, and the group has no such twin.
+/// 403: the body names a site that is not the caller's. 422: it names none, and the twin does not exist in the caller's
+/// group.
 pub(crate) async fn site_of_put(
     rest: &RestState,
     twin: &TwinId,

@@ -22,7 +22,7 @@ pub(crate) struct RoutedPath {
     pub(crate) metrics: RouteMetrics,
 }
 
-/// A segment of a route's path. The earlier variant wins if two paths match.
+/// A segment of a route's path. If two routes match a path, the variant that is declared first here wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PathSegment {
     /// Matches this text.

@@ -35,7 +35,7 @@ pub(super) struct BackupAssembler {
     unsent: Vec<u8>,
     /// Frames are sent once they have this many bytes.
     unsent_bytes_max: usize,
-    /// The end of the first cell's part, which is also the end of the merged cell.
+    /// The `GroupEnd` frame of the first cell's part, which also ends the merged cell.
     end: Option<BackupFrame>,
 }
 
@@ -94,7 +94,7 @@ impl BackupAssembler {
         self.write(&end)
     }
 
-    /// Sends the end mark, or the reason why there is none.
+    /// Sends the backup's end mark, or the error that ended the backup early.
     pub(super) fn close(mut self, result: Result<(), BackupAbort>) {
         match result {
             Ok(()) => {

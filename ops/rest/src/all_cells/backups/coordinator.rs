@@ -66,7 +66,8 @@ pub(crate) async fn back_up_all_cells(
     let first_answer = coordinator.ask(&coordinator.parts[0], PartStep::Copy, Bytes::new()).await?;
     actix_web::rt::spawn(async move {
         let result = Box::pin(coordinator.run(first_answer)).await;
-        // An unreachable cell releases its hold and its point by itself, after a timeout.
+        // Best effort: an unreachable cell resumes its transfers and drops its point-in-time view by itself, after a
+        // timeout.
         drop(timeout(BACKUP_HOLD_WAIT, coordinator.signal(coordinator.open_parts(), PartStep::End)).await);
         // Release these before the end mark is sent, so that a client can start the next backup as soon as it has the
         // mark.
@@ -170,7 +171,8 @@ impl Coordinator {
             |_| failed("the cells (Raft groups) have not written their checkpoints in time: take the backup again");
         timeout(BACKUP_HOLD_WAIT, fix).await.map_err(late)??;
         self.signal(self.open_parts(), PartStep::Release).await?;
-        // Confirm that this node has led the first cell throughout: another leader could have granted claims.
+        // Confirm that this node has led the first cell throughout: another leader could have granted claims of twin
+        // ids.
         self.first_cell.committed_before().await.map_err(failed)?;
         let has_part = |cell: &CellId| self.parts.iter().any(|part| part.cell == *cell);
         if self.first_cell.led_term() != self.term

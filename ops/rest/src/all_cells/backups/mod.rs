@@ -5,15 +5,16 @@
 //! the [`assembler`] merges the rows into one file:
 //!
 //! 1. The cells are copied one after the other. Each keeps track of the rows that change afterwards.
-//! 2. All cells pause their transfers, and the first cell its claims. Each fixes its point in time, the first cell
-//!    last. Then the holds end.
-//! 3. Each cell sends the rows that differ at its point.
+//! 2. All cells pause their transfers of devices and messages between sites, and the first cell pauses claims of twin
+//!    ids (the *holds*). Each cell fixes the point in time that the backup shows (its *point*), the first cell last.
+//!    Then the holds end.
+//! 3. Each cell sends the rows that changed between its copy and its point.
 //! 4. The rows that one cell has deleted are read from the other cells' points, since their twin may have moved there.
 //!
 //! **Invariant:** no device, twin id or message passes between cells from the first point to the last. So each is in
 //! exactly one part. A site's move cannot be paused so briefly, and fails the backup instead.
 //!
-//! **Invariant:** the registry is never older than a further cell's part.
+//! **Invariant:** the registry in the backup is never older than another cell's part.
 //!
 //! **Invariant:** no hold waits for the client.
 

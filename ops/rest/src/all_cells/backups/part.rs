@@ -29,19 +29,19 @@ use crate::routing::forward::wanted_part;
 pub(super) enum PartStep {
     /// Begins the part, and sends all rows. A node of an earlier release also sends the part's end.
     Copy,
-    /// Sends the changed rows, if their number is close to the limit.
+    /// Sends the rows that have changed since the copy, but only if the cell is close to its limit of tracked rows.
     Poll,
     /// Sends the rows that have changed.
     CatchUp,
-    /// Holds the cell's transfers.
+    /// Pauses the cell's transfers of devices and messages between sites.
     Hold,
-    /// Fixes the point.
+    /// Fixes the point in time that the backup shows of this cell.
     FixPoint,
-    /// Ends the hold. Refused if the hold has already expired.
+    /// Resumes the transfers. Refused if the pause has already timed out.
     Release,
-    /// Sends the rows that differ at the point, and the part's end.
+    /// Sends the remaining rows that changed before the fixed point in time, and the part's end.
     Finish,
-    /// Sends those of the rows in the request's body that exist at the point.
+    /// Sends those of the rows in the request's body that exist at the fixed point in time.
     Reread,
     /// Drops the part, after any step.
     End,
@@ -66,7 +66,7 @@ struct OpenPart {
     backup: u64,
     term: u64,
     steps: Mutex<u64>,
-    /// `None` before the first step, and after the point has expired.
+    /// The reader of the cell's rows. `None` before the first step, and once the point-in-time view has expired.
     rows: tokio::sync::Mutex<Option<BackupPart>>,
     hold: Mutex<Option<TransferHold>>,
 }

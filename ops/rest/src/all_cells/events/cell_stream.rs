@@ -202,8 +202,9 @@ impl CellEventStream {
     /// Whether the observer has received all that it will get from this cell up to `id`.
     pub(super) fn has_passed(&self, id: EventId) -> bool {
         let kept = id.kept.unwrap_or_default();
-        // Kept events are sent ahead of the ring's, so a stream that is paused at a later mark counts as past `id`.
-        // Otherwise a site that moved away and back would make two streams wait for each other.
+        // Events that the cell stores durably (`kept`) are sent ahead of those in its in-memory ring, so a stream that
+        // is paused at a later mark counts as past `id`. Otherwise a site that moved away and back would make two
+        // streams wait for each other.
         let paused_at = self.arrival.and_then(|arrival| arrival.id.kept);
         if paused_at.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
             return true;

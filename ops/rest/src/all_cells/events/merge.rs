@@ -63,7 +63,7 @@ impl MergedEventStream {
         self.chunk.push_str(event);
     }
 
-    /// Writes a `reset`, because a cell was removed with its kept events and the observer may have missed some.
+    /// Writes a `reset`, because a cell was removed with its stored events and the observer may have missed some.
     fn write_removal(&mut self) {
         self.knows_of_removal = true;
         self.write(&reset_event(StreamResetReason::Unknown, false));

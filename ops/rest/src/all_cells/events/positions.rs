@@ -33,8 +33,8 @@ impl CellEventPositions {
         positions.get(&cell).cloned().unwrap_or_else(|| EventId::BEGINNING.to_string())
     }
 
-    /// Whether a cell has been removed that the id names, or that was created after the id. `cells` are the existing
-    /// cells, which are numbered in order of creation.
+    /// Whether the observer's event id names a cell that has since been removed, or a cell was both created and removed
+    /// after that id. `cells` are the existing cells, which are numbered in order of creation.
     pub(super) fn lacks_removed_cell(&self, cells: &[CellId]) -> bool {
         let Some(named) = &self.0 else { return false };
         let newest_named = named.keys().max();

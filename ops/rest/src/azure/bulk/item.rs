@@ -105,7 +105,7 @@ fn text<'a>(given: &'a Members, name: &str) -> Option<&'a str> {
 fn etag(given: &Members, name: &str) -> Result<Precondition, HttpProblem> {
     match text(given, name) {
         None => Err(HttpProblem::bad_request("bad-condition", format!("this importMode requires the member {name}"))),
-        // A missing device is then "not found", not a failed condition.
+        // Treat `*` as no precondition, so that a missing device is reported as "not found", not as a failed condition.
         Some("*" | "\"*\"") => Ok(Precondition::None),
         Some(etag) => precondition_of_text(etag),
     }

@@ -134,7 +134,7 @@ pub(crate) fn session_body(session: &Session) -> api::Token {
     with_sites(own, &session.rights)
 }
 
-/// Adds the sites that the caller reaches now.
+/// Adds the sites that the caller may currently read and steer.
 fn with_sites(token: api::Token, rights: &Rights) -> api::Token {
     let ids = |reach: &SiteReach| reach.sites().map(|sites| sites.iter().map(ToString::to_string).collect());
     let read = rights.reach(TokenScope::Read);
@@ -240,7 +240,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     }
     let mut reach = SiteReach::All;
     if let Some(group) = &group {
-        // An earlier release would give the token all sites.
+        // Require the feature first: a node of an earlier release would ignore `sites`, and give the token access to
+        // all sites.
         rest.cluster.registry()?.require_feature(ClusterFeature::PEOPLE).await?;
         let people = rest.cluster.people()?;
         reach = people.current_directory()?.group(group)?;

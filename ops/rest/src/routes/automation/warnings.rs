@@ -56,8 +56,8 @@ pub(super) async fn warnings(
     Ok(warnings)
 }
 
-/// Warns of a rule or policy that the coverage audits of all cells found idle. Returns `None` unless every cell has an
-/// up-to-date audit and some cell has devices.
+/// Warns of a rule that applies to no twin, or a policy that matches no rule's alarm, according to the coverage audits
+/// of all cells. Returns `None` unless every cell has an up-to-date audit and some cell has devices.
 fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStatus>)]) -> Option<&'static str> {
     let audits = cells.iter().map(|(_, cell)| {
         let cell = cell.as_ref()?;

@@ -133,8 +133,8 @@ pub(crate) async fn estimated(rest: &RestState, backup: Backup) -> Result<(Backu
     estimate.await.map_err(|error| HttpProblem::internal(error.to_string()))?.map_err(refused)
 }
 
-/// Reads the next chunk of a single cell's backup. Pauses the cell's transfers while the backup fixes its point, the
-/// state that it captures. Blocks.
+/// Reads the next chunk of a single cell's backup. Pauses the cell's transfers of devices and messages while the backup
+/// fixes the point in time that it captures. Blocks.
 fn next_chunk(backup: &mut Backup, cell: &CellHandle, runtime: &Handle) -> Result<Option<BackupChunk>, BackupError> {
     let chunk = backup.next_before_point()?;
     if chunk.is_some() || backup.has_point() {

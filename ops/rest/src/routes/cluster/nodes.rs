@@ -34,7 +34,8 @@ routes! {
 
     POST "/nodes:invite" => invite {
         scope: Operate, cell: First, site_tokens: Refused,
-        // With a key, a standby would retry the request after a lost response, and so create a second token.
+        // With an idempotency key, a standby would retry the request after a lost response, and so create a second
+        // token.
         idempotency: Refused("inviting a node (each request creates a new join token)"),
         openapi(
             tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",

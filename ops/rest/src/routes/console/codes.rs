@@ -117,7 +117,7 @@ async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["code"], "a sign-in request")?;
     let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
-    // Only a person's sign-in code contains a dot; a code from an admin token never does.
+    // A dot identifies a person's sign-in code: a code that was issued for an admin token never contains one.
     if code.contains('.') {
         return Ok(secret(&render(&Box::pin(start_session(&request, &rest, code)).await?)?));
     }

@@ -119,7 +119,7 @@ async fn respond(
         .insert_header((header::ETAG, etag.as_str()))
         .insert_header((header::CACHE_CONTROL, format!("{caches}, max-age=31536000, immutable")))
         .insert_header((header::ACCEPT_RANGES, "bytes"))
-        // Uploaded HTML would otherwise run on the console's origin.
+        // Sandbox the response, since uploaded HTML would otherwise run on the console's origin.
         .insert_header((header::CONTENT_SECURITY_POLICY, "sandbox"))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
     if read_condition(request, &etag)? == ConditionalRead::NotModified {

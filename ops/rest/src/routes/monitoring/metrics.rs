@@ -22,7 +22,7 @@ routes! {
     }
 }
 
-/// Media types, without their parameters.
+/// The media type of OpenMetrics, without its parameters.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const PLAIN: &str = "text/plain";
 

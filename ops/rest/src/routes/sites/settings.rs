@@ -61,7 +61,7 @@ routes! {
 
     DELETE "/sites/{id}" => delete {
         scope: Operate, cell: Site, site_tokens: Refused,
-        // The key would be deleted with the site, so a retry could delete a later site with the same id.
+        // An idempotency key would be deleted with the site, so a retry could delete a later site with the same id.
         idempotency: Refused("deleting a site (a retry gets 404 once the site is deleted)"),
         openapi(
             tag = "sites", operation_id = "deleteSite",

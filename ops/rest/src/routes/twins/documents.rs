@@ -109,7 +109,7 @@ routes! {
 
     DELETE "/twins/{id}" => delete {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess,
-        // The key would be deleted with the twin, so a retry could delete a later incarnation.
+        // An idempotency key would be deleted with the twin, so a retry could delete a later incarnation.
         idempotency: Refused("deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)"),
         openapi(
             tag = "twins", operation_id = "deleteTwin",
@@ -262,7 +262,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     answer_bytes(&request, &steering, bytes)
 }
 
-/// Points a problem that concerns the site at the body's member `site`.
+/// Sets the problem's JSON pointer to `/site`, if the problem concerns the site.
 pub(crate) fn at_site(problem: HttpProblem) -> HttpProblem {
     if matches!(problem.code(), "site-not-found" | "site-deleting" | "other-site") {
         problem.at("/site")

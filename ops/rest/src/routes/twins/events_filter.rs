@@ -116,7 +116,7 @@ impl EventFilter {
         }
     }
 
-    /// The twins whose reports may pass.
+    /// Selects the `reported` events to subscribe to: only those that could pass this filter.
     pub(crate) fn reports(&self) -> ReportSelection {
         match (&self.place, &self.twin, &self.site) {
             _ if self.skips_reports => ReportSelection::None,

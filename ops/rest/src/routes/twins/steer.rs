@@ -69,8 +69,8 @@ pub(crate) async fn steer(
     how: WriteOptions,
 ) -> Result<HttpResponse, HttpProblem> {
     let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request));
-    // Follow the twin before the write, so that no later event is missed, and so that a refusal at the limit of waiters
-    // changes nothing.
+    // Subscribe to the twin before the write, so that no later commit is missed, and so that nothing is written if the
+    // limit of waiting requests is reached.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
     let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;
     let (document, created, once) = match answer {

@@ -1,8 +1,8 @@
 //! `?wait=delivered|applied&timeout=`: delays the response to a write until the write is delivered to the device's
 //! gateway, or applied by the device.
 //!
-//! A waiting request follows its twin: each commit for that twin wakes the request, which then reads the twin. Waiting
-//! adds no cost to the reports of other devices.
+//! A waiting request subscribes to its twin: each commit for that twin wakes the request, which then reads the twin.
+//! Waiting adds no cost to the reports of other devices.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl WaitRequest {
         Ok(Some(Self { goal, timeout }))
     }
 
-    /// Registers the request as a follower of the twin. Call this before the write.
+    /// Subscribes the request to the twin's commits. Call this before the write.
     pub(crate) fn begin(
         self,
         rest: &RestState,
@@ -121,7 +121,7 @@ impl WaitRequest {
     }
 }
 
-/// Starts following a twin. Fails with 429 at the limit of waiting requests.
+/// Subscribes to a twin's commits. Fails with 429 at the limit of waiting requests.
 pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, HttpProblem> {
     rest.cluster.follow(twin).ok_or_else(|| {
         let limit = twin_cluster::limits::FOLLOWERS_MAX;
@@ -163,7 +163,7 @@ impl ConvergenceWaiter {
         {
             return Ok(answer);
         }
-        // The client can read the change's progress once there is a leader again.
+        // The new leader is unknown or did not respond. Tell the client when to read the change's progress itself.
         let mut answer = shown(rest, WaitOutcome::Pending, done, &document)?;
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(ELECTION_RETRY_AFTER.as_secs()));
         Ok(answer)

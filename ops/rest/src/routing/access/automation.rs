@@ -32,7 +32,7 @@ pub(crate) struct AutomationAccess<'a> {
 }
 
 impl ClusterAccess {
-    /// Limits the access to one of its sites.
+    /// Narrows the access to `site`, which must be one of the caller's sites.
     pub(crate) fn within(&self, site: &SiteId) -> Result<Self, Refusal> {
         self.check(site).map(|()| self.limited_to(SiteReach::Site(site.clone())))
     }
@@ -98,7 +98,7 @@ impl AutomationAccess<'_> {
         Ok(self.automation.definitions_in_use()?.0)
     }
 
-    /// The profile of one site, or else of all within the limit.
+    /// Returns the profile of the site `only`, or else the profiles of all of the caller's sites.
     pub(crate) fn profiles(&self, only: Option<SiteId>) -> Result<Vec<(SiteId, SiteProfile)>, Refusal> {
         let cell = self.access.cell.feature_context();
         if let Some(site) = self.access.limit(only)? {
@@ -178,7 +178,8 @@ impl AutomationAccess<'_> {
         self.access.cell.feature::<Calls>().call(twin, self.limit_of_addressee(twin).await?.as_ref(), call).await
     }
 
-    /// The site limit for a request that may create its twin.
+    /// Returns the site to which a message or call is limited. Unlike other commands, these may create their twin, so
+    /// the site can also come from a template.
     async fn limit_of_addressee(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
         if let Some(group) = self.access.group()
             && let Some(site) = self.automation.site_to_create_in(twin)?.filter(|site| group.contains(site))
@@ -201,8 +202,9 @@ impl AutomationAccess<'_> {
         self.automation.series(twin, self.access.limit_of(twin).await?.as_ref(), name, range).await
     }
 
-    /// Ingests devices' messages through a template. A token for one site reaches only that site's twins; tokens of
-    /// scope `report` cannot have a group.
+    /// Ingests devices' messages through a template. A token for one site reaches only that site's twins. A limit to a
+    /// group of sites is not applied here, which is safe because the route needs scope `report` or `operate`, and
+    /// neither can be limited to a group.
     pub(crate) async fn ingest(&self, template: &DefinitionName, body: &[u8]) -> Result<Tally, IngestError> {
         let limit = self.access.limit(None).map_err(IngestError::Undecided)?;
         self.access.cell.feature::<Ingest>().take(template, limit.as_ref(), body).await

@@ -71,7 +71,7 @@ impl ClusterAccess {
         Self { cell: self.cell.clone(), reach }
     }
 
-    /// Limits a group's access further, to the site of one of its twins.
+    /// For a caller with a group of sites, narrows the access to the site of `twin`. Other callers keep their limit.
     pub(crate) async fn within_site_of(&self, twin: &TwinId) -> Result<Self, Refusal> {
         Ok(self.limited_to(self.limit_of(twin).await?.map_or(SiteReach::All, SiteReach::Site)))
     }
@@ -108,7 +108,8 @@ impl ClusterAccess {
         if self.reach.contains(site) { Ok(()) } else { Err(Refusal::SiteNotFound { site: site.clone() }) }
     }
 
-    /// The site to which a command for a twin is limited; `None`: the caller has all sites. The twin checks it in the command's own turn.
+    /// The site to which a command for a twin is limited; `None`: the caller has all sites. The twin checks the limit
+    /// atomically with the command.
     pub(in crate::routing) async fn limit_of(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
         if let Ok(limit) = self.limit_of_copy(twin) {
             return Ok(limit);
@@ -267,8 +268,8 @@ impl ClusterAccess {
         self.check(&gateway.site).is_ok() && self.cell.is_connected_through(gateway, twin)
     }
 
-    /// Subscribes to a twin's changes. No site check is needed: a follower is only woken, and must read the twin within
-    /// the limit.
+    /// Subscribes to a twin's changes. No site check is needed: the subscriber is only woken, and its read of the twin
+    /// is checked like any other.
     pub(crate) fn follow(&self, twin: &TwinId) -> Option<TwinFollower> {
         self.cell.follow(twin)
     }

@@ -1,13 +1,15 @@
 //! The stream sent to an observer: the events that it missed, then live ones.
 //!
+//! Events come from two sources. The *ring* is the leader's in-memory buffer of recent events of all kinds. The [*kept
+//! events*](twin_cluster::replay) are the devices' events and alarms, which are stored durably.
+//!
 //! **Invariant:** an observer that reads its stream, and reconnects with the last id that it read, receives every
 //! committed event and alarm of a device, or is told that some are missing. Wherever the live stream has a gap, because
-//! the observer was disconnected or too slow, the [kept events](twin_cluster::replay) after the last one that it has
-//! are replayed first.
+//! the observer was disconnected or too slow, the kept events after the last one that it has are replayed first.
 //!
 //! **Invariant:** a stream for certain sites has no event of a deleted site that had the same id. Kept events carry
-//! their site's incarnation. Events in the ring do not, so such a stream is not resumed from the ring across the site's
-//! departure.
+//! their site's incarnation. Events in the ring do not, so a stream for certain sites is not resumed from the ring
+//! across the departure of one of them.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -67,7 +69,8 @@ impl FilteredSubscription {
         silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let EventSubscription { mut reset, heard, begun_at, mut missed, events } = observation;
         let is_part = is_part(request);
-        // A merged stream follows its site through moves. For any other, a site that left may have been replaced in another cell.
+        // Do not resume across a watched site's deletion. Nor across its move to another cell, where it may have been
+        // deleted and recreated, unless the observer is a node that merges all cells and so follows the move.
         let ends_site = |observed: &Arc<EventWithId>| match &observed.event {
             ObserverEvent::Departure { site, is_deleted } => {
                 filter.site_incarnations.contains_key(site) && (*is_deleted || !is_part)
@@ -139,7 +142,7 @@ struct EventObserver {
     silence: Interval,
     /// Whether the observer is a node that merges all cells, and so is sent the marks of sites' arrivals.
     is_part: bool,
-    /// Whether the stream began without a cell, because the cluster had only one.
+    /// Whether the cluster had only one cell when the stream began.
     is_of_only_cell: bool,
     cluster: CellHandle,
     closing: CancellationToken,
@@ -198,7 +201,7 @@ impl EventObserver {
             tokio::select! {
                 () = self.closing.cancelled() => return None,
                 _ = self.silence.tick() => {
-                    // A subscription that began just after leadership was lost is not ended by that loss, so check
+                    // Losing leadership ends existing subscriptions, but not one that began just afterwards, so check
                     // here.
                     if another_leads(&self.cluster) {
                         return None;
@@ -316,8 +319,9 @@ impl EventObserver {
             self.write_passed(chunk, &EventWithId { id: self.at, event });
         }
         if has_arrival && self.is_part {
-            // The merged stream puts the site's events from its old cell before this mark, and so after the first reset. The site's changes
-            // in this cell are not replayed, which leaves a second gap here.
+            // The merged stream sends the site's events from its old cell before this arrival mark, and so after the
+            // first `reset`. The twin changes that the site has had in this cell are not replayed, so report that gap
+            // with a second `reset`.
             write_reset(chunk, self.at, StreamResetReason::TooOld, true);
         }
         if page.more {
@@ -341,7 +345,8 @@ fn replay_after(cell: &CellHandle, heard: Option<EventNo>, filter: &Arc<EventFil
     cell.replay(heard, wants).of_site_incarnations(filter.site_incarnations.clone())
 }
 
-/// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.
+/// Returns `id` with its position among the kept events advanced to at least `no`. The position in the ring is
+/// unchanged.
 fn at_kept(id: EventId, no: EventNo) -> EventId {
     let kept = id.kept.unwrap_or_default();
     EventId { kept: Some(StoredEventCursor { no: kept.no.max(no), ..kept }), ..id }

@@ -93,7 +93,7 @@ pub(crate) async fn summarize(
         sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect()
     };
     let body = if let Some(only) = only {
-        // Only the counts of twins come from a cache: a store's page shows its current gateways and alarms.
+        // Only the counts of twins come from a cache, so that a store's page shows its current gateways and alarms.
         let site = [rest.cluster.site(&only).await?];
         if counts.as_ref().is_some_and(|counts| counts.of(&site[0]).is_none()) {
             counts = health.recount().await;

@@ -1,4 +1,4 @@
-//! A connection to another node's REST, for one request.
+//! Opens a connection to another node's REST server, for one request.
 
 use std::net::SocketAddr;
 

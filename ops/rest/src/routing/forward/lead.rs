@@ -16,7 +16,7 @@ fn other(role: &NodeRole) -> Option<&ClusterMember> {
     }
 }
 
-/// Is another node known to lead?
+/// Whether another node is known to be the leader.
 pub(crate) fn another_leads(cluster: &CellHandle) -> bool {
     cluster.with_role(|role| other(role).is_some())
 }

@@ -16,7 +16,7 @@ use crate::limits::ELECTION_RETRY_AFTER;
 
 pub(crate) use twin_cluster::peers::ByteStream;
 
-/// The node that answers requests.
+/// Where the active node is, which serves the requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActiveNode {
     /// This node is the active one.
@@ -97,8 +97,8 @@ pub(crate) struct RemoteCellRouting(pub(crate) CellHandle, pub(crate) CellId);
 impl NodeRouting for RemoteCellRouting {
     fn active(&self) -> ActiveNode {
         match active(&self.0.node().role_in(self.1)) {
-            // This node has got a replica of the cell since the request was routed, and the request's state has no
-            // handle of it.
+            // This node became the cell's leader after the request was routed. The request's state has no handle of the
+            // cell, so the client must retry.
             ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
             active => active,
         }

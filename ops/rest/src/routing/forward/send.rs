@@ -167,8 +167,8 @@ async fn repeat(
             }
             ActiveNode::Nowhere { .. } => {}
             ActiveNode::There(node) => match send(rest, &node, traits, request, content.payload()).await {
-                // The refusal says that nothing was changed, but the first attempt may have taken effect. Keep
-                // retrying.
+                // This refusal says that nothing was changed, which would mislead the client: the first attempt may
+                // have taken effect. Keep retrying.
                 Ok(answer) if !reads && is_temporary_refusal(answer.status()) => {}
                 Ok(answer) => return Some(answer),
                 Err(ForwardFailure::Unreached(_)) => {}
@@ -220,7 +220,8 @@ fn no_active_node(detail: &str) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
 }
 
-/// The error for a query whose node was lost. Clients do not retry it.
+/// The error for a query whose serving node was lost. Clients do not retry it automatically, since the query may have
+/// crashed that node.
 pub(super) fn query_interrupted(loss: &str) -> HttpProblem {
     let detail = format!(
         "{loss}. Nothing was changed. The request may have caused the loss: check that node's log before you retry"

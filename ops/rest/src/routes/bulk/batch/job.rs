@@ -1,4 +1,4 @@
-//! The behaviour that is specific to one kind of batch.
+//! [`BatchOperation`]: the logic that differs between the kinds of batch.
 
 use std::sync::Arc;
 

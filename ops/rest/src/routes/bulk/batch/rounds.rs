@@ -58,7 +58,8 @@ pub(super) struct MultiCellBatch {
     counts: ItemCounts,
     tally: BatchTally,
     part_results: PartResults,
-    /// The cells to which the last part could not be sent. Their parts are not retried until one is accepted.
+    /// The cells to which the last part could not be sent. Until such a cell accepts a part again, each further part
+    /// gets a single attempt, so that the cell does not delay every round.
     failing: BTreeSet<CellId>,
     out: Vec<u8>,
     results: Sender<Bytes>,

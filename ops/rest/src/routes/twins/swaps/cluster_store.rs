@@ -100,8 +100,8 @@ impl ClusterStore<'_> {
     /// another cell, because it may still lack the claim of a twin that was just created here.
     async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
         // A read waits only once, because its twin may really be in another cell. A command that names a site claims
-        // the id itself, and need not wait. Other commands follow the claim so closely that a single confirmation can
-        // miss it.
+        // the id itself, and need not wait. Other commands run so soon after the claim that the replica may still lack
+        // it after one wait.
         let waits = match &command {
             TwinCommand::Read => 1,
             command if command.names_site().is_some() => 0,

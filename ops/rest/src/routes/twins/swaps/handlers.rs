@@ -139,14 +139,15 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
         }
     };
     audit_detail(&request, format!("to site {site}"));
-    // Check that this cell serves the site. Otherwise a placeholder in that site would appear to be missing.
+    // Check that this cell serves the new site. Otherwise the move's placeholder twin in that site would appear to be
+    // missing.
     rest.cluster.site(&site).await.map_err(|refusal| at_site(refusal.into()))?;
     let relocation = Relocation { twin, site, desired };
     let cell = rest.cluster.cell()?.feature_context();
     let epoch = cell.site_epoch(&relocation.site)?;
     let moved = Box::pin(swap(&rest, async || relocation.run(&store).await)).await;
-    // If the site has moved to another cell meanwhile, it may have taken the placeholder along, so the result cannot be
-    // trusted.
+    // If the site has moved to another cell meanwhile, the move's placeholder twin may have moved with it, so the
+    // result cannot be trusted.
     if cell.site_epoch(&relocation.site).ok() != Some(epoch) {
         let detail =
             format!("site {} is moving to another cell (Raft group); repeat the request to finish", relocation.site);
@@ -157,10 +158,10 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     json(StatusCode::OK, &api::DeviceMoved { moved: moved? })
 }
 
-/// Runs a swap as a transfer, so that no backup captures it half-way.
+/// Runs a swap while holding a transfer permit, so that no backup captures it half-way.
 ///
-/// If a twin is not found, runs the swap once more after confirming the registry. The reads are routed by this node's
-/// replica of the registry, and may have raced with an earlier request's writes.
+/// If a twin is not found, waits for this node's replica of the registry to catch up, and runs the swap once more. The
+/// reads are routed by that replica, and may have raced with an earlier request's writes.
 async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>) -> Result<T, HttpProblem> {
     let _transfer = rest.cluster.begin_transfer().await;
     match run().await {

@@ -57,7 +57,8 @@ impl Relocation {
                 (Some(twin), noted) if twin.site == self.site => match noted {
                     Some(noted) if !twin.has_own_tags() => self.fill(store, &twin, noted).await?,
                     None if placeholder.is_none() => {
-                        // Nothing is written, but invalid properties are refused as in any other move.
+                        // The device is already in the site, so nothing is written. Invalid desired properties are
+                        // still refused, as in a real move.
                         if self.desired.is_some() {
                             store.check_creation(&self.twin, self.put(&twin, None))?;
                         }
@@ -85,7 +86,7 @@ impl Relocation {
         Err(contended(&self.twin))
     }
 
-    /// Steps 1 to 4, for a twin that is still in its old site.
+    /// Runs steps 1 to 4 of the move (see the module's documentation), for a twin that is still in its old site.
     async fn leave(
         &self,
         store: &impl TwinStore,
@@ -110,7 +111,7 @@ impl Relocation {
             && self.create(store, twin).await?)
     }
 
-    /// Step 4. Returns `false` if a gateway has created the twin first.
+    /// Creates the device's twin in the new site (step 4). Returns `false` if a gateway has created the twin first.
     async fn create(&self, store: &impl TwinStore, from: &Snapshot) -> Result<bool, HttpProblem> {
         match store.write(&self.twin, self.put(from, None)).await {
             Err(problem) if problem.code() == "other-site" => Ok(false),
@@ -118,8 +119,8 @@ impl Relocation {
         }
     }
 
-    /// Step 4, if a gateway of the new site has already created the twin. Desired properties that were written to that
-    /// twin since are newer, and are kept.
+    /// Copies the tags and desired properties into a twin that a gateway of the new site has already created (step 4).
+    /// Desired properties that were written to that twin since are newer, and are kept.
     async fn fill(&self, store: &impl TwinStore, twin: &Snapshot, from: &Snapshot) -> Result<bool, HttpProblem> {
         let mut desired = self.desired_of(from);
         desired.extend(twin.desired_beyond_templates());

@@ -79,7 +79,7 @@ impl Snapshot {
     /// the rules' state is not copied.
     pub(super) fn released_desired(&self) -> Members {
         let mut desired = self.with_held(self.desired.clone(), HeldValue::release);
-        // The copy has no record of an AWS job's outcome, so its device would run the job.
+        // Do not copy an AWS job: the copy has no record of the job's outcome, so its device would run the job.
         desired.remove(twin_core::aws::JOB);
         desired
     }

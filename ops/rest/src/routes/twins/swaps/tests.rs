@@ -29,7 +29,7 @@ struct Memory {
     floor: Cell<u64>,
     steps: Cell<usize>,
     incident: Cell<Option<(usize, Incident)>>,
-    /// Whether an incident has changed the price, and that write was acknowledged.
+    /// Whether an `Incident` hook has changed the price, and that write was acknowledged.
     was_written: Cell<bool>,
 }
 
@@ -180,7 +180,8 @@ fn replacement_keeps_the_last_acknowledged_write_despite_an_incident_at_any_step
             }
             memory.incident.set(None);
             assert!(memory.get("old").is_none(), "{kind} at {at}");
-            // The response is lost, and the old device's gateway creates its twin again.
+            // Simulate a lost response: the old device's gateway creates its twin again, and the client repeats the
+            // request.
             memory.attach("a");
             replace(&memory, false).unwrap();
             let new = memory.get("new").unwrap();
