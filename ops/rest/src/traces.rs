@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn malformed_traceparent_is_ignored() {
+    fn malformed_traceparent_does_not_panic() {
         for text in ["", "x", "00-zz-zz-01", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"] {
             continue_trace(&tracing::Span::none(), text);
         }

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn item_in_two_cells_pages_appears_once() {
+    fn item_returned_by_two_cells_appears_once() {
         let one = CellPage { items: vec![(1, 'a'), (2, 'a')], next: None };
         let other = CellPage { items: vec![(2, 'b'), (3, 'b')], next: None };
         let keys: Vec<i32> = merge(vec![one, other], 10).items.into_iter().map(|(key, _)| key).collect();

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn append_on_full_disk_fails_without_a_torn_line() {
+    fn append_fails_on_a_full_disk_and_succeeds_afterwards() {
         let dir = tempfile::tempdir().unwrap();
         let (mut series, _) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         series.append(&line(1)).unwrap();

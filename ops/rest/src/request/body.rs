@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_routes_content_types_are_accepted() {
+    fn missing_or_unaccepted_content_type_is_415() {
         assert_eq!(content_type(Some("application/json"), AcceptedContentType::Json), Ok(()));
         assert_eq!(content_type(Some("Application/JSON; charset=\"UTF-8\""), AcceptedContentType::Json), Ok(()));
         assert_eq!(content_type(Some(MERGE_PATCH), AcceptedContentType::MergePatch), Ok(()));

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_compares_the_whole_representation() {
+    fn read_compares_if_none_match_with_the_whole_etag_and_if_match_with_its_steering_part() {
         let tag = etag("s1", b"one");
         let outcome = |headers: &[(&'static str, &str)]| read_condition(&request(headers), &tag).ok();
         assert_eq!(outcome(&[("if-none-match", &tag)]), Some(ConditionalRead::NotModified));

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn key_is_accepted_with_or_without_quotes_and_validated() {
+    fn idempotency_key_is_accepted_with_or_without_quotes_and_validated() {
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&["\"8e03978e-40d5\""]), Ok(Some("8e03978e-40d5".to_owned())));
         assert_eq!(read(&["!a:b/c~"]), Ok(Some("!a:b/c~".to_owned())));
@@ -301,7 +301,7 @@ mod tests {
 
     /// Fingerprints are stored, so the next release must compute the same ones.
     #[test]
-    fn a_fingerprint_is_the_same_in_every_release() {
+    fn fingerprint_of_a_put_matches_its_pinned_value() {
         let put = TwinCommand::Put {
             site: None,
             tags: Value::empty_object(),

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_never_ignore_idempotency_keys_and_operate_routes_refuse_site_tokens() {
+    fn steer_and_operate_writes_do_not_ignore_idempotency_keys_and_operate_refuses_site_tokens() {
         for route in ROUTES.iter() {
             let is_write = route.method != Method::GET && matches!(route.scope, Scope::Steer | Scope::Operate);
             let ignores_key = route.idempotency == Idempotency::Ignored;

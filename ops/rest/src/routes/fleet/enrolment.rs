@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_exactly_64_hexadecimal_digits() {
+    fn box_public_key_must_have_exactly_64_hexadecimal_digits() {
         assert_eq!(parse_key(&hex(&[0xa7; 32]).to_uppercase()), Some([0xa7; 32]));
         for bad in ["a7".repeat(31), "a7".repeat(33), "+7".repeat(32)] {
             assert_eq!(parse_key(&bad), None, "{bad}");

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn filter_selects_only_the_reports_that_can_pass() {
+    fn report_subscription_is_narrowed_by_site_path_and_reports_flag() {
         let of_site = ReportSelection::Site(SiteId::new("s").unwrap());
         for (query, wanted) in [
             ("prefix=a", ReportSelection::All),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn gateway_events_pass_only_without_a_twin_filter() {
+    fn gateway_events_pass_a_matching_site_filter_but_no_prefix_or_path_filter() {
         let gateway = GatewayId { site: SiteId::new("s").unwrap(), name: GatewayName::new("g").unwrap() };
         let came = ObserverEvent::Gateway(GatewayChange { gateway, at: WallTime::new(1), way: None });
         let passes = |query| filter(query).unwrap().passes(&came);
@@ -260,14 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn reports_can_be_left_out() {
+    fn reports_false_omits_reported_events() {
         assert!(!passes("reports=false", "t", reported("/a")) && passes("reports=true", "t", reported("/a")));
         assert!(passes("reports=false", "t", TwinEventKind::Applied { version: Version::new(1) }));
         assert_eq!(filter("reports=no").unwrap_err(), "bad-flag");
     }
 
     #[test]
-    fn site_and_prefix_must_both_hold() {
+    fn event_must_match_both_site_and_prefix() {
         assert!(passes("", "label-7", TwinEventKind::Created));
         assert!(passes("site=s&prefix=label-", "label-7", TwinEventKind::Created));
         assert!(!passes("site=t&prefix=label-", "label-7", TwinEventKind::Created));

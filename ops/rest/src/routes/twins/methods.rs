@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_bounded_on_both_sides() {
+    fn method_timeout_must_be_from_1_to_300_seconds() {
         let timeout = |given| seconds(given, "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);
         assert_eq!(timeout(None).unwrap(), None);
         assert_eq!(timeout(Some(1.into())).unwrap(), Some(Duration::from_secs(1)));
