@@ -16,7 +16,7 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
-/// Far less than one gateway has in flight, so that a batch of reports always exceeds the remaining budget.
+/// The node's limit on admitted bytes. It is far less than one gateway has in flight, so the node stays saturated.
 const TINY_BUDGET_BYTES: usize = 64 * 1024;
 
 struct SaturatedNode {

@@ -16,7 +16,8 @@ const READS: [&str; 7] =
     ["testConfig", "batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
 /// Operations that only a console token may use; `console.rs` checks their audit lines.
 const SESSIONS: [&str; 2] = ["signInToConsole", "signOutOfConsole"];
-/// Operations that carry a tunnel's bytes or devices' messages. Only the opening of a tunnel is audited, and no report is.
+/// Operations that carry a tunnel's bytes or devices' messages. That traffic is not audited; only the opening of a
+/// tunnel is.
 const DEVICE_DATA: [&str; 2] = ["useTunnel", "postMessages"];
 /// The SHA-256 of the default body, `{}` and a line feed.
 const EMPTY_OBJECT_SHA256: &str = "ca3d163bab055381827226140568f3bef7eaac187cebd76878e0b63e9e442356";

@@ -1,6 +1,7 @@
-//! Backups of three cells, taken while devices move and messages cross, have each device and each message exactly once.
+//! Tests backups of three cells that are taken while devices move and twins send messages between the cells. Each
+//! backup must have each device and each message exactly once.
 //!
-//! `TWINMESH_AUDIT_BACKUPS` sets how many are taken and restored.
+//! `TWINMESH_AUDIT_BACKUPS` sets the number of backups to take and restore.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -43,7 +44,7 @@ const POST_OFFICE: &str = "function turn({ message, state }) {
 struct Traffic {
     is_over: AtomicBool,
     moves: AtomicU64,
-    /// Moves that had to be repeated. A backup may have one of them unfinished.
+    /// The number of move requests that failed and were repeated. Each may leave an unfinished move in a backup.
     interruptions: AtomicU64,
 }
 
@@ -82,7 +83,8 @@ fn tell_post_office(client: &Client, site: &str, name: &str) {
     answered(|| client.post(&format!("twins/post-{site}/messages/{name}"), json!({ "payload": others })), &[202]);
 }
 
-/// Waits for the last letters, and checks that none is missing. Returns the numbers of sent and of duplicate letters.
+/// Makes each `POST_OFFICE` twin send its last message, waits for those messages, and checks that no message is
+/// missing. Returns the numbers of sent and of duplicate messages.
 fn close_post_offices(client: &Client) -> [u64; 2] {
     for (site, _) in SITES {
         tell_post_office(client, site, "close");
@@ -113,7 +115,7 @@ fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
     }
 }
 
-/// Restores a backup, and checks its devices. Returns the numbers of duplicate letters and of unfinished moves.
+/// Restores a backup, and checks its devices. Returns the numbers of duplicate messages and of unfinished moves.
 async fn check_restored(from: PathBuf) -> (u64, u64) {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("restored");
@@ -185,7 +187,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
             scope.spawn(move || traffic.tour(cart, |site| traffic.move_cart(client, cart, site)));
         }
         scope.spawn(|| traffic.tour(0, |site| tell_post_office(client, site, "write")));
-        // An id can also change cells without a move, by deletion and creation.
+        // A twin id can also reach another cell without a move: delete the twin, and create it in another site.
         scope.spawn(|| {
             traffic.tour(0, |site| {
                 answered(|| client.delete("twins/nomad"), &[204, 404]);
@@ -210,7 +212,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     // A delivery that times out is retried, so duplicates occur even without a restore.
     let [letters, doubled_without_restore] = close_post_offices(client);
 
-    // The id of a replaced twin stays in the first cell when its site leaves.
+    // Repeats a device replacement after its site has left the first cell, where the replaced twin's id stays.
     put(client, "twins/old", &json!({"site": "store"}));
     let replace = || client.post("twins/old/replace", json!({"by": "new"}));
     answered(replace, &[200]);

@@ -75,7 +75,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     }
     let back_up = || n1.send("POST", "backup", &[], None);
 
-    // The site is sealed in its old cell, and the new one has a hidden copy.
+    // At this breakpoint the site is sealed in its old cell, and the new cell has a hidden copy of it.
     hold_move(&nodes, n1, MoveBreakpoint::Copied);
     let mut failures = Vec::new();
     while let Err(why) = check_restored(until(back_up, |answer| answer.status == 200).body).await {

@@ -12,11 +12,12 @@ use crate::cells::{add_gateway, answered, leader, put, three_with};
 use crate::http::Client;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-/// The address that the nodes advertise to gateways, where the site's simulated links listen.
+/// The address that the nodes advertise to gateways. The test network listens there, and forwards to the nodes.
 const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-/// The one-way delay of a distant link: more than a busy machine adds to the shortest of several probes.
+/// The one-way delay to a distant node. It exceeds what a busy machine adds to the fastest of several latency probes.
 const FAR: Duration = Duration::from_millis(150);
-/// Time after which placement is triggered again, since elections may have used up a new site's quick surveys.
+/// The time after which placement is restarted. A new site gets only a few latency surveys in quick succession, and
+/// elections may have spoiled them all.
 const ROUND: Duration = Duration::from_secs(45);
 
 /// Makes the link to the leader of `berlin` fast and all others slow. If that node also leads the first cell, moves
@@ -28,13 +29,13 @@ async fn bring_berlin_near(nodes: &[Node], client: &Client, lines: &[TestNetwork
         line.set_weather(NetworkImpairment { delay: if at == near { Duration::ZERO } else { FAR }, lost_every: None });
     }
     if nodes[near].cluster().is_ready() {
-        // This is refused while the other node lags behind.
+        // The transfer is refused while the other node lags behind. The next call tries again.
         let _ = nodes[near].cluster().registry().prefer_node(NAMES[(near + 1) % 3]).await;
     }
 }
 
-/// Enables automatic placement of the site, starting in the first cell. A new reason makes the cell's leader measure
-/// again.
+/// Enables automatic placement of the site, starting in the first cell. The changed `reason` makes the cell's leader
+/// measure the latencies again.
 fn leave_to_rule(client: &Client, round: u32) {
     put(client, "sites/store", &json!({"place": {"cell": "first", "auto": true, "reason": format!("round {round}")}}));
 }
@@ -51,7 +52,7 @@ async fn await_explanation(nodes: &[Node], client: &Client, lines: &[TestNetwork
                 return;
             }
             if said["rule"] == "nearest" || said["rule"] == "waiting" {
-                // The placement was decided while another node led a cell, so start a new round.
+                // The placement was decided while the cells had other leaders, so start a new round.
                 break;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -162,7 +162,7 @@ async fn batch_beyond_the_limit_of_open_batches_gets_429() {
     assert_eq!(one.next(), None);
     until("there is room again", || client.metric::<u64>("twinmesh_batch_updates_open") == 15);
     client.send("POST", "twins:batchUpdate", &ndjson, Some(b"")).expect(200);
-    // A node that stops ends the responses of idle clients.
+    // Shutting down the node ends the responses of the batches that are still open and idle.
     let (stopped, ended) = tokio::join!(
         async { tokio::time::timeout(WAIT_TIMEOUT, world.node.shutdown()).await },
         tokio::task::spawn_blocking(move || open.iter_mut().all(|batch| batch.next().is_none())),

@@ -1,4 +1,4 @@
-//! A further cell without a majority affects only the requests that need its sites.
+//! Tests that when a further cell loses its majority, only the requests that need its sites fail.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     for node in nodes.drain(3..) {
         node.shutdown().await;
     }
-    // No node considers the cell down yet. A new site must still avoid it, or the site would never be created.
+    // No node considers `berlin` down yet. A new site must still not be placed there, or it would never be created.
     assert_eq!(put(client, "sites/new", &json!({}))["place"]["cell"], "first");
 
     let missing = json!([{"name": "berlin", "sites": 1}]);
@@ -64,7 +64,8 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     let create = || answered(|| store.put("twins/unheard-of", json!({"site": "up", "desired": {}})), &[503]);
     until(create, |problem| says(problem, "cell (Raft group) berlin could not check"));
 
-    // A template cannot admit a device either. That is not final, so the device is not refused, and its report waits.
+    // While `berlin` is down, a template cannot admit a new device either. That failure is temporary, so the device is
+    // not refused, and its report stays in the outbox.
     put(client, "sites/store", &json!({"place": {"cell": "first"}}));
     put(client, "templates/fridge", &json!({"id": "{site}-fridge-*", "admit": 1}));
     let addresses: Vec<String> = nodes.iter().map(|node| node.quic_addr().to_string()).collect();

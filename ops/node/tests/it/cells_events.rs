@@ -125,8 +125,8 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
         receive_without_loss(events, 11..=12);
     }
 
-    // An id from another run is in no in-memory ring, so all events are replayed from stored rows, which also mark the
-    // moves.
+    // This event id seems to come from another run of the node, so the in-memory ring does not have it. All events are
+    // therefore replayed from stored rows, which also record the site's moves.
     let of_another_start = format!("{:016x}{}", 1, &old_id[16..]);
     receive_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
     for id in [format!("1:{old_id},9:{old_id}"), "nonsense".to_owned()] {

@@ -22,7 +22,8 @@ fn add_gateway(client: &Client, name: &str) -> Credentials {
     Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
 }
 
-/// Waits until the proxy carries `followers` gateways over the site's only connection, and returns the proxy's name.
+/// Waits until the site has only one connection, over which one gateway (the proxy) relays `followers` other gateways.
+/// Returns the proxy's name.
 fn proxy_of(client: &Client, followers: usize) -> String {
     let proxy = |site: &Value| {
         let holder = site["uplink"]["holder"].as_str()?;
@@ -51,7 +52,7 @@ async fn proxy_and_followers_reach_their_cell_through_a_non_leader() {
         store.push((name, TwinId::new(&format!("label-{name}")).unwrap(), Gateway::open(options).unwrap()));
     }
 
-    // In the second round the followers have lost their proxy, and one of them replaces it.
+    // Each round ends by stopping the proxy, so in the second round another gateway must have replaced it.
     for price in 1..=2_u32 {
         let proxy = proxy_of(n1, store.len() - 1);
         for (_, label, gateway) in &store {

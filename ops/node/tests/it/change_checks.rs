@@ -1,4 +1,4 @@
-//! Mistakes in a change that are refused, or that its preview warns of.
+//! Tests mistakes in a change's plan or list: the node refuses some, and the preview warns of others.
 
 use serde_json::{Value, json};
 

@@ -165,7 +165,7 @@ async fn summary_counts_gateways_and_twins_with_unapplied_properties() {
     client.put("sites/kassel", json!({})).expect(201);
     client.post("sites/kassel/gateways", json!({ "name": "gw-01" })).expect(201);
     client.put("twins/a", json!({ "site": "kassel", "desired": { "price": 1 } })).expect(201);
-    // More twins than are counted in one step.
+    // Creates more twins than the summary counts in one step.
     for number in 0..299 {
         client.put(&format!("twins/b{number}"), json!({ "site": "kassel" })).expect(201);
     }

@@ -1,4 +1,4 @@
-//! The audit of coverage, with a real gateway and across cells.
+//! Tests the coverage audit, which finds twins that no alarm rule watches, with a real gateway and across cells.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! From a gateway's declarations to twins, queries, events, the summary, metrics and system alarms.
+//! Tests how the device availability that a gateway declares shows in twins, queries, events, the site summary, metrics
+//! and system alarms.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +101,8 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
     }
     clock.advance(Duration::from_secs(300));
-    // A device that leaves an outage would open the outage's overdue alarm, but system alarms are off.
+    // The outage's alarm is now overdue. A device coming back online would open it, if the site's system alarms were
+    // not off.
     store.gateway.declare(&fridges[0], Availability::online()).unwrap();
     store.until("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
     open_alarms(&store, &[]);
@@ -199,7 +201,7 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
     // The sleeper disconnected before coverage was enabled, and must still be found offline.
     clock.advance(Duration::from_secs(28 * 3600));
-    // The scheduler does not notice a jump of the clock, but a turn does.
+    // The scheduler does not notice a jump of the clock, so a patch makes the twin run and check its deadline.
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);
     assert_eq!(state(&world, "sleeper"), "offline");
     world.node.shutdown().await;

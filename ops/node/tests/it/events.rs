@@ -42,7 +42,7 @@ async fn observers_receive_committed_changes_filtered_by_site_or_twin() {
     client.get("twins/none/events").problem(404);
     client.get("events?site=%2F").problem(400);
 
-    // A stop ends the streams rather than waiting for them.
+    // Shutting down the node ends the open streams instead of waiting for them.
     world.node.shutdown().await;
     while !of_y.line().is_empty() {}
 }
@@ -59,7 +59,7 @@ async fn observers_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_thousand_observers_receive_a_change_and_other_clients_are_served() {
-    // Both ends of each connection are in this process, beside those of other tests.
+    // The open file limit must cover both ends of each connection, and the other tests in this process.
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")?.split_whitespace().next());
     if files.and_then(|files| files.parse::<u64>().ok()).is_none_or(|files| files < 10_000) {
@@ -102,8 +102,8 @@ async fn closed_event_streams_free_their_slots_within_retry_after() {
         drop(open);
         let after: u64 = refused.header("retry-after").unwrap().parse().unwrap();
         assert!(after <= 4, "{after}");
-        // The deadline counts polls, with one second's worth to spare, so that a stalled machine does not fail the
-        // test.
+        // The timeout is counted in polls (`Retry-After` plus one second) and not by the clock, so that a stalled
+        // machine does not fail the test.
         let mut looks = (after + 1) * 50;
         while client.metric::<u64>("twinmesh_observers") > 0 {
             assert!(looks > 0, "their places are not free after {after} s");
@@ -290,8 +290,8 @@ async fn slow_observer_gets_the_count_of_missed_events_and_can_replay_them() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn slow_observer_misses_no_acknowledged_device_event() {
-    /// More events than fit the node's memory for observers (32 MiB; a number takes many times its text there), and
-    /// than the socket buffers of both ends hold.
+    /// Enough events to overflow both the node's 32 MiB of memory for observers and the socket buffers. In memory, each
+    /// number of a payload takes many times the size of its text.
     const EVENTS: i64 = 600;
     const NUMBERS: usize = 10_000;
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;

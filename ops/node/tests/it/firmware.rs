@@ -40,7 +40,7 @@ async fn a_firmware_that_fails_its_self_test_or_silences_its_device_stays_in_the
     };
     let steer = |what: &str| client.send("POST", &format!("changes/{what}"), &[("Content-Length", "0")], None);
     let far_firmware = || client.get("twins/far").expect(200).json()["properties"]["desired"]["firmware"].clone();
-    // A value counts as delivered once the application has taken it.
+    // A desired value counts as delivered only once the gateway's application has received it, so keep receiving.
     let changes = store.gateway.desired();
     tokio::spawn(async move { while changes.recv().await.is_some() {} });
     report(json!({"battery": 90})).await;
@@ -50,7 +50,7 @@ async fn a_firmware_that_fails_its_self_test_or_silences_its_device_stays_in_the
     let unknown = client.post("changes", plan("unknown", &format!("content/{}", "0".repeat(64)), "PT1H")).json();
     assert!(unknown["detail"].as_str().unwrap().contains("upload it first"), "{unknown}");
 
-    // Before its start, a change prefetches for its first wave and selects no twins.
+    // Before its start time, a change prefetches the firmware to the sites of its first wave, but selects no twins yet.
     client.post("changes", starting_in(plan("later", &upload(&store, "later"), "PT1H"), 86_400_000)).expect(201);
     let later = store.until("changes/later?by=site", |change| change["prefetched"].is_array());
     assert_eq!(
@@ -60,7 +60,7 @@ async fn a_firmware_that_fails_its_self_test_or_silences_its_device_stays_in_the
     assert!(later["prefetched"][1].is_null(), "{later}");
     steer("later/cancel").expect(200);
 
-    // An acknowledgement confirms nothing, and the self-test fails.
+    // The device's acknowledgement does not count as applying the firmware. The device then reports a failed self-test.
     client.post("changes", plan("fails", &upload(&store, "fails"), "PT1H")).expect(201);
     store.until("changes/fails", |change| change["counts"]["delivered"] == 1);
     let version = client.get("twins/label").expect(200).json()["convergence"]["/firmware"]["version"].as_u64();
@@ -79,7 +79,7 @@ async fn a_firmware_that_fails_its_self_test_or_silences_its_device_stays_in_the
     assert_eq!(steer("fails/revert").expect(201).json()["withoutPrevious"], 1);
     store.until("twins/label", |twin| twin["properties"]["desired"]["firmware"].is_null());
 
-    // The change starts in the middle of its prefetch, and the device never responds.
+    // The start time arrives before the prefetch period is over, and the device never confirms the firmware.
     let firmware = upload(&store, "silences");
     client.post("changes", starting_in(plan("silences", &firmware, "PT1S"), 500)).expect(201);
     let is_overdue = |change: &Value| change["state"] == "paused" && change["counts"]["rejected"] == 1;

@@ -21,7 +21,7 @@ async fn a_box_enrols_into_a_further_cell_and_every_node_reaches_it() {
     let (invitation, state) = (folder.path().join("invite.json"), folder.path().join("box"));
     std::fs::write(&invitation, answered(|| clients[1].post("gateways:invite", json!({})), &[201]).to_string())
         .unwrap();
-    // With replace, since an attempt that a failover interrupted may have left the gateway behind.
+    // `replace` allows a retry: an attempt that a failover interrupted may already have created the gateway.
     let accept = json!({"serial": "SN-1", "site": "store", "name": "g1", "replace": true});
     answered(|| clients[2].post("gateways:accept", accept.clone()), &[200]);
 
@@ -85,7 +85,8 @@ async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
     }
     admin.patch("twins/g2@store", json!({"desired": {"mqtt": {}}})).expect(200);
 
-    // Such an id is ordinary while no gateway has that name, and a box that enrols later does not adopt the twin.
+    // An id of the form `NAME@SITE` is an ordinary twin id while no gateway has that name. A box cannot later enrol
+    // under that name and take the twin over.
     manager.put("twins/g3@store", json!({})).expect(201);
     assert_eq!(accept("SN-3", "g3").expect(422).json()["rule"], "twin-exists");
     admin.delete("sites/store/gateways/g3").expect(404);

@@ -98,7 +98,8 @@ async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
     let record_deliveries = || tokio::time::sleep(10 * twin_transports::limits::DELIVERED_INTERVAL);
     record_deliveries().await;
     let quic = store.world.node.quic_addr();
-    // Restart on another port, where the gateway cannot find the node.
+    // Restart on another port, so that the gateway stays disconnected while one twin changes. Then return to the old
+    // port.
     store.world = store.world.restart().await;
     store.world.client().put("twins/label-7/desired/price", json!(5)).expect(200);
     store.world = store.world.restart_with(|options| twin_node::NodeOptions { quic, ..options }).await;

@@ -1,4 +1,4 @@
-//! A node that stops transfers leadership before it closes any stream.
+//! Tests that a stopping node transfers leadership before it closes its event streams.
 
 use std::net::SocketAddr;
 use std::path::Path;

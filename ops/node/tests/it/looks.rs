@@ -5,10 +5,10 @@ use std::time::Duration;
 use twin_gateway::{Gateway, Status};
 use twin_testkit::blocking::wait_for;
 
-/// The timeout for any wait in a test.
+/// The timeout for waits that set their own deadline. [`until`] has the timeout of [`wait_for`] instead.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// [`wait_for`], for a condition that the caller's location describes well enough.
+/// Like [`wait_for`], but without a description of the condition. A timeout shows the caller's location.
 #[track_caller]
 pub fn until<T: std::fmt::Debug>(look: impl Fn() -> T, holds: impl Fn(&T) -> bool) -> T {
     wait_for("a matching value", look, holds)

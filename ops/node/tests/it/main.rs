@@ -1,4 +1,4 @@
-//! The REST of a real node, over real HTTP.
+//! Integration tests of a real node, mostly through its REST API over HTTP.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
 mod access;

@@ -1,4 +1,4 @@
-//! Nodes that may not take part in a cluster.
+//! Tests nodes that refuse to start as cluster members, or that a cluster refuses to admit.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;

@@ -23,7 +23,7 @@ Each node counts automation and the problems of sites in the cells that it leads
 |---|---|---|---|
 ";
 
-/// The metrics that have no sample on a new node, with their label.
+/// The metrics that have no sample on a new node, each with the name of its label.
 pub const WITHOUT_SAMPLES: [(&str, &str); 4] = [
     ("twinmesh_sessions_refused_total", "code"),
     ("twinmesh_sink_queued_items", "sink"),
@@ -31,7 +31,7 @@ pub const WITHOUT_SAMPLES: [(&str, &str); 4] = [
     ("twinmesh_sink_failing_cells", "sink"),
 ];
 
-/// The labels whose values all appear from the start, so that the page can list them.
+/// The labels for which a new node already exports every value, so that docs/metrics.md can list the values.
 const ENUMERATED_LABELS: [&str; 5] = ["certificate", "dbm", "event", "kind", "reason"];
 
 /// Renders the page from metrics in text format 0.0.4.

@@ -1,4 +1,4 @@
-//! Every class of error has its status, its code and its details.
+//! Tests the HTTP status, problem code and details of the REST API's common errors.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! Renewing a running gateway's credentials by replacing their files. That a replacement ends the backoff after a
-//! refusal is tested in the SDK, where time can be paused.
+//! Tests renewing a running gateway's credentials by replacing their files. The SDK's own tests, which can pause time,
+//! check that replaced files also end the backoff after a refusal.
 
 use std::path::PathBuf;
 use std::time::Duration;

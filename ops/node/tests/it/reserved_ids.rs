@@ -72,7 +72,7 @@ async fn two_stores() -> (World, Client, Client, Client) {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
     let (world, admin, store, lyon) = two_stores().await;
-    // Deleting a twin that never had a device key frees its id.
+    // Deleting a twin frees its id for other sites, if the twin never had a device key.
     assert_creates(&lyon, "label", "lyon");
     delete(&lyon, "label");
     assert_creates(&store, "label", "store");
@@ -92,7 +92,7 @@ async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
     let registered = admin.post("sites/lyon/mqtt-devices", json!({"id": "stolen"})).expect(200).json();
     assert_eq!(registered["status"], "disabled");
 
-    // The back office may give the id to another site, which then has the reservation.
+    // An admin token may create a twin with the reserved id in another site. The id is then reserved for that site.
     admin.put("twins/lamp", json!({"site": "store"})).expect(201);
     delete(&store, "lamp");
     lyon.put("twins/lamp", json!({})).problem(409);

@@ -53,8 +53,8 @@ fn text(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }
 
-/// The operations that accept a site token, besides those on a twin's sections. A new operation refuses site tokens
-/// until it is limited to the site.
+/// The operations that accept a site token, besides those on a twin's sections. The test requires all others to refuse
+/// site tokens, so a new operation must do so until it is confined to the token's site and listed here.
 const LIMITED: [&str; 50] = [
     "getVocabulary",
     "describeAlarm",
@@ -324,7 +324,7 @@ async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() 
     report(&gateway, &label, 2).await;
     press(&gateway, 2..=2).await;
     for (client, path) in [(&manager, "events"), (&manager, "twins/label/events"), (&admin, "events?site=store")] {
-        // The first id is replayed from the in-memory ring, and the invalid one from stored rows.
+        // Resuming from `before` replays from the in-memory ring. Resuming from an invalid id replays from stored rows.
         for id in [before.as_str(), "nonsense"] {
             let mut events = client.observe_after(path, id);
             let (kind, reset) = events.next();

@@ -72,7 +72,7 @@ async fn a_transaction_changes_all_of_its_twins_once_or_none() {
     }
     client.patch("twins/b", price(4)).expect(200);
 
-    // After a restart, the replay has to load the twins first.
+    // After a restart the twins are not in memory, so replaying the transaction's result has to load them first.
     let world = world.restart().await;
     let client = world.client();
     let replay = keyed(&client, &body).expect(200);

@@ -141,7 +141,7 @@ async fn recreated_twin_has_no_last_activity_time() {
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     client.delete("twins/t").expect(204);
-    // The recreated twin's numbers continue above the floor that the deletion left.
+    // The recreated twin's incarnation and versions continue above those of the deleted twin.
     let made = client.put("twins/t", json!({})).expect(201).json();
     assert!(made["incarnation"].as_u64() > Some(1), "{made}");
     for body in [made, client.get("twins/t").expect(200).json()] {

@@ -15,7 +15,7 @@ use crate::world::World;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Sends a waiting PATCH on a separate thread.
+/// Sends a PATCH with `query`, such as `wait=applied`, on a separate thread.
 fn patch(client: &Client, query: &str, body: Value) -> JoinHandle<Response> {
     let (client, path) = (Client { addr: client.addr, token: client.token.clone() }, format!("twins/label?{query}"));
     std::thread::spawn(move || client.patch(&path, body))

@@ -14,7 +14,7 @@ struct Fleet(Store);
 impl Fleet {
     async fn open() -> Self {
         let fleet = Self(Store::open().await);
-        // A value counts as delivered once the application has taken it.
+        // A desired value counts as delivered only once the gateway's application has received it, so keep receiving.
         let changes = fleet.0.gateway.desired();
         tokio::spawn(async move { while changes.recv().await.is_some() {} });
         fleet.report("factory").await;

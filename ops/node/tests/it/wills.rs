@@ -18,9 +18,10 @@ use twin_testkit::until;
 
 use crate::world::client_of;
 
-/// The timeout for any wait in these tests.
+/// The read timeout of a device's connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// MQTT keep-alive. A device times out after 1.5 times this, which is less than the node waits for it after a restart.
+/// The MQTT keep-alive. A silent device times out after 1.5 times this (285 s), which is less than the 300 s that a
+/// restarted node waits before it publishes wills.
 const KEEP_ALIVE_S: u8 = 190;
 
 fn text(text: &str) -> Vec<u8> {

@@ -19,9 +19,9 @@ pub struct World {
     pub node: Node,
 }
 
-/// An unread timeout long enough never to fire in a test.
+/// A value for `unread_timeout`, after which a node disconnects a client that does not read, that no test reaches.
 pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
-/// An unread timeout for tests that wait for it.
+/// A value for `unread_timeout` that is short enough for a test to wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The system's clock, whose monotonic time a test can advance.

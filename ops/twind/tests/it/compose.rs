@@ -139,7 +139,7 @@ fn compose_matches_dockerfile_paths_ports_and_volume() {
         .iter()
         .map(|published| exposed(published.split_once(':').unwrap().1))
         .collect();
-    // The last exposed port is for peers, which a single node does not have.
+    // The fourth exposed port is for peers. It is not published, since a single node has no peers.
     assert_eq!(published, instruction("EXPOSE")[..3]);
     // The node listens on these ports, on all addresses of its container.
     let (http, quic) = (variable("TWIND_HTTP"), variable("TWIND_QUIC"));

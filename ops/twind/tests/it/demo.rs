@@ -207,8 +207,8 @@ fn places_demo_measures_latency_and_moves_site_to_nearest_cell() {
         let ways: Vec<f64> = line.unwrap().split_whitespace().filter_map(|word| word.parse().ok()).collect();
         (ways.len() == 2).then(|| ways.iter().sum::<f64>())
     };
-    // The condition is true unless an election has moved the Tokyo cell's leadership to Berlin, where it then stays for
-    // ten minutes.
+    // The store must end in Tokyo's cell if that is clearly nearer. It is not nearer if an election has moved that
+    // cell's leadership to Berlin, where the leadership then stays for ten minutes.
     if distance_ms("tokyo").zip(distance_ms("berlin")).is_some_and(|(tokyo, berlin)| tokyo + 25.0 < berlin) {
         assert!(stdout.lines().last().unwrap().starts_with("cell=tokyo "), "{stdout}");
     }

@@ -1,4 +1,4 @@
-//! Tests that a first start can be interrupted at any point, and the next start still succeeds.
+//! Tests that a node starts normally after its first start was killed, at various points of the initialisation.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -61,7 +61,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // If unmounting fails, the folder that is left behind shows it.
+        // A failed unmount is ignored here. It shows as a folder that is left behind.
         drop(Command::new("umount").arg(self.0.path()).status());
     }
 }

@@ -17,7 +17,7 @@ use twin_visible_skip::skipped;
 
 use crate::simulated_node::SimulatedNode;
 
-/// The timeout for every wait and request.
+/// The default timeout for requests and connections.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The `twind` of this build.

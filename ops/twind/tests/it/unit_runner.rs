@@ -37,7 +37,7 @@ fn units_allow_starting_a_runner_and_survive_its_exit() {
 fn the_units_allow_the_system_calls_of_a_runner() {
     let dir = tempfile::tempdir().unwrap();
     let (requests, trace) = (dir.path().join("requests"), dir.path().join("trace"));
-    // A request to load, into slot 0, a script that only the runner's watchdog can end.
+    // A runner request to load a script into slot 0. The script runs until the runner's watchdog ends it.
     let load = b"\0new Date().toString(); 'a'.repeat(2e6).indexOf('a'.repeat(1e6) + 'b')";
     std::fs::write(&requests, [&[1_u8][..], &(load.len() as u32).to_le_bytes()[..], &load[..]].concat()).unwrap();
     let mut strace = Command::new("strace");

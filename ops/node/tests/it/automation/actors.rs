@@ -75,8 +75,8 @@ async fn the_first_call_or_message_creates_its_twin_once_within_admit_and_the_ca
     has_state("c-cart-1", 1);
     of_group("a-cart-5").expect(200);
 
-    // A message is returned if the receiver does not accept its site, or if the receiver's site has reached the `admit`
-    // limit.
+    // A message is returned to its sender if the receiver does not accept messages from the sender's site, or if the
+    // receiver's site has reached the `admit` limit.
     pass("a-cart-1", json!({"to": "b-cart-2", "site": "b"}));
     pass("a-cart-1", json!({"to": "a-cart-6"}));
     has_state("a-cart-1", 406);

@@ -31,7 +31,7 @@ async fn code_is_validated_tested_run_and_rolled_back_and_failures_open_an_alarm
     let trial = client.post("twins/t/behaviour/test", json!({"code": good, "message": {"name": "m", "payload": 7}}));
     assert_eq!(trial.expect(200).json()["output"], json!({"desired": {"n": 7}}));
     client.get("twins/t/desired/n").problem(404);
-    // The code is too large for one row.
+    // This code is too large for one storage row.
     upload(&format!("{good}\n//{}", "x".repeat(300_000))).expect(201);
     let keyed = |n: u8| client.json("POST", "twins/t/messages/m", &[("Idempotency-Key", "k")], json!({ "payload": n }));
     let (first, repeat) = (keyed(1).expect(202), keyed(1).expect(202));
@@ -91,7 +91,8 @@ async fn site_with_expensive_turns_delays_another_site_by_only_a_few_turns() {
     let cooled_at = until(|| log("quiet"), |log| log[0]["text"] == "cooling")[0]["at"].take();
     let busy = log("busy");
     let earlier = busy.as_array().unwrap().iter().filter(|line| line["at"].as_str() < cooled_at.as_str()).count();
-    // Each round already in flight may run first. After 100 such turns, the busy site's code would be suspended.
+    // The busy site's turns that were already handed to the runners may run first. Without fair scheduling, 100 of its
+    // turns would run before its code is suspended.
     let runners = std::thread::available_parallelism().unwrap().get().div_ceil(2);
     assert!(earlier < 40 + 8 * runners, "{earlier} turns came first");
     world.node.shutdown().await;

@@ -78,7 +78,8 @@ async fn a_dead_bus_gets_its_alarm_after_a_site_move_a_restore_and_a_renaming() 
         declare(&gateway, client, &behind(&cause), &json!(cause));
         let site = || answered(|| client.get("sites/store"), &[200]);
         until(site, |site| site["gateways"][0]["connected"] == true);
-        // A site's clock starts when the leader first reads it, so it is advanced until the alarm opens.
+        // A site's timers start only when the leader first reads the site's clock, so keep advancing the time until the
+        // alarm opens.
         let after_a_while = || {
             clock.advance(ALARM_AFTER / 100);
             open_alarms(client)

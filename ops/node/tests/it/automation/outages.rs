@@ -1,4 +1,5 @@
-//! A day of readings through boxes that are offline, restart and reboot, beside a box that stays online.
+//! Tests a day of readings from boxes that are offline, restart and reboot, and compares them with those of a box that
+//! stays online.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

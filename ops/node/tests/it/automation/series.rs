@@ -17,7 +17,7 @@ use crate::gateway::Store;
 use crate::looks::until;
 use crate::world::{AheadClock, World, client_of};
 
-/// Longer than a block, which spans 48 minutes with steps of ten seconds.
+/// An hour is longer than a stored block of the series, which spans 48 minutes with steps of ten seconds.
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A clock whose wall time advances with its monotonic time.

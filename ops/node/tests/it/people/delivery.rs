@@ -1,4 +1,5 @@
-//! Failing routes, the heartbeat, XOAUTH2, and mutes that end with their twins.
+//! Tests notifications that cannot be delivered, the heartbeat sink, XOAUTH2 login at the mail server, and the end of a
+//! mute when its twin is deleted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

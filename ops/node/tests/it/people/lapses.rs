@@ -151,7 +151,8 @@ async fn typo_in_a_policy_notifies_its_fallback_after_a_delay_that_survives_a_re
     assert_eq!(open_alarms(&admin), ["unwatched-unrouted"]);
     assert_eq!(mails(&mailbox), ["office@chain.example Critical: unwatched-unrouted (kassel)"]);
 
-    // A policy for other devices takes the alarms of their site, but is no route for an untagged fridge.
+    // A policy for ovens also receives their site's alarms, but must not count as the route for the lapse of an
+    // untagged fridge. That lapse must still reach the office.
     let to = json!({"address": "baker@chain.example"});
     put(
         &admin,

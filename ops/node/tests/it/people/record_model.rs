@@ -23,7 +23,8 @@ use crate::world::World;
 const DEVICES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 300;
 
-/// The expected state. Each place has a unique title.
+/// The expected state. A place is one entry of the site's report, which continues when its device is replaced. Each
+/// place has a unique title.
 #[derive(Clone, Default)]
 struct Model {
     /// Each device's place, and whether the series selects it.
@@ -110,7 +111,8 @@ impl Run {
         }
     }
 
-    /// Ends an outage: a box sends its backlog, and forwards the reports of departed devices as the agent does.
+    /// Ends an outage: a box sends its backlog. As the agent does, it forwards the readings of devices that have left
+    /// the site in a separate request.
     async fn deliver(&mut self) {
         let folder = tempfile::tempdir().unwrap();
         let mut options =
@@ -187,7 +189,7 @@ impl Run {
 async fn each_reading_is_reported_for_its_place_and_day_or_lies_in_a_restores_gap() {
     let mut run = Run::start().await;
     for step in 1..=STEPS {
-        // Several events fall into one step of the series.
+        // Ten seconds per iteration, so that several operations fall into the same one-minute step of the series.
         run.clock.0.advance(Duration::from_secs(10));
         match random_range(0..10) {
             _ if step % 60 == 0 || step % 60 == 45 => {

@@ -99,7 +99,7 @@ async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
     let place = || {
         block_east();
         let place = three.any().request("GET", "sites/store", None).1["place"].clone();
-        // The store reached `east` during a change of leader and settled there, so restart the placement.
+        // If the store reached `east` during a change of leader and settled there, restart the placement.
         if place["cell"] == "east" && place["why"] == "nearest" && place["moving"].is_null() {
             put_place(&three, &json!({"auto": true}));
         }

@@ -228,8 +228,8 @@ fn upgrade_node_by_node(release: Release) {
         check_progress(&three);
     }
 
-    // One node still runs the old release, which decides whether a cell can be added. The other nodes can still be
-    // downgraded.
+    // One node still runs the old release, so a cell can be added only if that release supports cells. The upgraded
+    // nodes can still be downgraded.
     if release.supports_cells {
         move_to_new_cell(&three);
         check_progress(&three);

@@ -211,7 +211,8 @@ fn the_method_publish_reaches_only_the_devices_own_matching_subscription() {
     assert_eq!(neighbour.subscribe_with("#", 0), 0);
     assert_eq!(signed_in(&node, &certificate, false).subscribe("cmd/+/reboot"), 1);
     let mut device = signed_in(&node, &certificate, false);
-    // A second program on the device, such as a jobs agent, takes the attachment as it connects.
+    // A second program on the device, such as a jobs agent, takes over the twin's attachment when it connects. The
+    // first client takes it back by publishing.
     let mut agent = Client::connect_as(&node, &certificate);
     assert_eq!(agent.sign_in_as("agent", "", "", true)[1], 0);
     device.publish("dt/lamp-8", "{}");

@@ -1,5 +1,5 @@
-//! Reproduces the traffic of Azure's SDKs packet by packet, including SDKs that the other tests do not run, such as Node's, which
-//! subscribes with QoS 0.
+//! Reproduces the traffic of Azure's SDKs packet by packet, including details such as the QoS 0 subscriptions of the
+//! SDK for Node.js.
 
 use std::io::Write as _;
 use std::net::TcpStream;

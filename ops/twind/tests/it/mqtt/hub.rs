@@ -388,7 +388,7 @@ fn imported_keys_work_until_replaced_or_the_device_is_deleted() {
     };
     let refused = Err("CredentialError".to_owned());
     assert_eq!((connects(&node, first), connects(&node, second)), (Ok(()), refused.clone()));
-    // The device connects to the node as its gateway, and still signs its tokens for its former hub.
+    // The device names the node as its `GatewayHostName`, and still signs its tokens for its former IoT Hub.
     let mut device = Device::start_behind(&node, "old.azure-devices.net", "lamp-7", first).unwrap();
     device.do_(json!(["patch", { "t": 1 }]));
     assert_eq!(node.reported("lamp-7")["t"], 1);

@@ -1,4 +1,4 @@
-//! Sends raw HTTP requests in the forms that Azure's service SDKs for C#, Java and Node use.
+//! Sends raw HTTP requests in the forms that Azure's service SDKs for C#, Java and Node.js use.
 
 use serde_json::{Value, json};
 use twin_node_harness::http::Request;
@@ -214,7 +214,7 @@ fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
     };
     let mut first = subscribed(&early);
     start("long", 300);
-    // The step that calls this device also finds the others offline.
+    // When the job calls `early`, it also finds the other devices offline. So it has to retry for `late`.
     assert_eq!(echo_call(&mut first), "1");
     assert_eq!(echo_call(&mut subscribed(&late)), "1");
 

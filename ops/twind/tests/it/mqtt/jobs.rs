@@ -1,4 +1,4 @@
-//! Tests scheduled jobs with Azure's service SDKs for Python and Node.
+//! Tests scheduled jobs with Azure's service SDKs for Python and Node.js.
 
 use std::cell::RefCell;
 

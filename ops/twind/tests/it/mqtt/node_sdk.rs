@@ -1,5 +1,5 @@
-//! Tests Azure's SDKs for Node. Unlike the Python SDK, the device SDK subscribes with QoS 0, and reads its twin before
-//! it subscribes to changes.
+//! Tests Azure's SDKs for Node.js. Unlike the Python SDK, the device SDK subscribes with QoS 0, and reads its twin
+//! before it subscribes to changes.
 
 use serde_json::json;
 use twin_testkit::blocking::wait_for;

@@ -1,5 +1,5 @@
 //! Runs the unmodified SDKs in child processes: `azure-iot-device` and `awsiotsdk` for Python, and `azure-iot-device`
-//! for Node.
+//! for Node.js.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, Command, Stdio};
@@ -35,7 +35,7 @@ fn python(variable: &str, module: &str, sdk: &str) -> Option<String> {
     Some(python)
 }
 
-/// A Node.js command that finds packages in `TWINMESH_AZURE_NODE`, or else in Node's default paths. If `package` is
+/// A Node.js command that finds packages in `TWINMESH_AZURE_NODE`, or else in its default paths. If `package` is
 /// missing, reports the test as skipped and returns `None`.
 pub fn node_js_with(package: &str) -> Option<Command> {
     let node = || {

@@ -41,7 +41,8 @@ async fn relayed_gateway_follows_its_neighbour_to_a_new_link() {
     let name = format!("g{neighbour}");
     wired.store.until("it goes through its neighbour", |_| through().as_ref() == Some(&name)).await;
     wired.store.wait_for_link(alone, &json!(format!("via g{holder}"))).await;
-    // The old route keeps working: the neighbour opens its own link, and the former holder keeps its link too.
+    // In mode `each`, the neighbour opens its own link. The relayed gateway must switch to that link, although its old
+    // route through the former holder keeps working.
     let each = json!({"uplink": {"mode": "each"}});
     assert_eq!(wired.store.node.request("PUT", "sites/s", Some(each)).0, 200);
     wired.store.wait_for_link(alone, &json!(format!("via {name}"))).await;
@@ -79,8 +80,8 @@ async fn store_outage_keeps_holder_and_backlog_applies_once_afterwards() {
             wired.store.gateways[gateway - 1].report(&device(gateway), &report).await.unwrap();
         }
     }
-    // Sessions take longer to time out than a holder may be without a link before it is replaced, so a wrong takeover
-    // would have happened by then.
+    // Waits until all sessions have timed out. That takes longer than the time after which a holder without a link is
+    // replaced, so a wrong takeover would have happened by then.
     let is_cut_off = |site: &Value| {
         let heard = site["gateways"].as_array().unwrap().iter().any(|gateway| gateway["connected"] == true);
         !heard && wired.store.gateways.iter().all(|gateway| !gateway.status().connected)

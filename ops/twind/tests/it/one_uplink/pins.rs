@@ -15,7 +15,8 @@ fn pin(store: &Store, gateway: usize) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn pinned_gateway_takes_over_uplink_however_often_the_pin_changes() {
-    /// So many changes that the backoff between holder changes would exceed the test's timeout, if it applied to pins.
+    /// Enough pin changes that the backoff between changes of holder would exceed the test's timeout, if it applied to
+    /// pins.
     const TIMES: u64 = 13;
     let store = Store::open(3);
     let mut holder = store.wait_for_holder(3).await;
