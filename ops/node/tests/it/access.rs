@@ -8,7 +8,7 @@ use crate::http::{Endpoint, Request};
 use crate::world::World;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn everything_under_the_api_needs_the_token() {
+async fn api_routes_refuse_a_missing_or_wrong_token() {
     let world = World::start().await;
     let client = world.client();
     let good = format!("Bearer {}", client.token);
@@ -65,7 +65,7 @@ async fn health_metrics_and_documentation_need_no_token() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_node_does_not_start_with_a_token_that_others_can_read() {
+async fn node_does_not_start_if_other_users_can_read_its_token_file() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("admin.token");
     std::fs::write(&token, "0123456789012345678901234567890123456789012\n").unwrap();

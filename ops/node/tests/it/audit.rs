@@ -34,7 +34,7 @@ async fn a_change_is_logged_with_who_what_where_and_outcome() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn twin_writes_get_one_entry_per_request_and_page_across_a_restart() {
+async fn twin_writes_get_one_audit_entry_per_request_and_entries_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
     let client = client_of(&node);

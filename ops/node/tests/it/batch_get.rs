@@ -19,7 +19,7 @@ fn in_flight(client: &Client) -> u64 {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn each_id_is_answered_in_order_with_what_get_shows() {
+async fn each_id_is_answered_in_order_with_the_same_twin_as_a_single_get() {
     let world = World::start().await;
     let client = world.client();
     register(&world.node, "t", 3_000).await;

@@ -12,7 +12,7 @@ use crate::looks::until;
 use crate::site_tokens::token_of;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
+async fn cell_without_a_majority_spares_other_sites_and_is_named_in_partial_results() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, clients) = three(folder.path()).await;
     let client = &clients[0];

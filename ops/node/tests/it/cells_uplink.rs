@@ -36,7 +36,7 @@ fn proxy_of(client: &Client, followers: usize) -> String {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn proxy_and_followers_reach_their_cell_through_a_non_leader() {
+async fn proxy_and_proxied_gateways_reach_their_cell_through_a_non_leader() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];

@@ -35,7 +35,7 @@ fn prices(client: &Client) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
+async fn change_from_a_list_covers_all_cells_and_can_be_reverted_after_a_restore() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     populate(&clients[0]);
@@ -85,7 +85,7 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
+async fn devices_of_an_azure_job_are_listed_from_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     populate(&clients[0]);

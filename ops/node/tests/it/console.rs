@@ -25,7 +25,7 @@ fn with_token(client: &Client, token: &Value) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_file_that_the_page_needs_is_served_under_a_strict_policy() {
+async fn console_files_are_served_with_a_strict_content_security_policy() {
     let world = World::start().await;
     let client = world.client();
     let (mut wanted, mut served, mut bytes) = (vec!["/".to_owned()], BTreeSet::new(), 0);

@@ -12,7 +12,7 @@ fn warm() -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_that_has_lost_its_gateway_is_unwatched_and_an_outage_hides_no_loss() {
+async fn removing_a_gateway_is_a_loss_of_coverage_even_while_it_is_offline() {
     let store = Store::open().await;
     let until_cause =
         |cause: Value| store.until("sites/store/coverage", |page| page["items"][0].get("cause") == Some(&cause));

@@ -18,7 +18,7 @@ const REPORTS: u64 = 2_000;
 const DEVICES: u64 = 20;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn gateways_with_backlogs_fill_a_small_budget_and_are_hardly_ever_refused() {
+async fn credit_keeps_refusals_rare_when_backlogs_exceed_the_nodes_admission_budget() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path().join("data"));
     options.cluster.admitted_bytes_max = BUDGET_BYTES;

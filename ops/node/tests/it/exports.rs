@@ -90,7 +90,7 @@ async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn export_resumes_from_any_line_without_gaps_or_duplicates() {
+async fn export_resumes_from_a_cursor_without_gaps_or_duplicates() {
     let world = World::start().await;
     let client = populate(&world).await;
     let of_a_question = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
@@ -110,7 +110,7 @@ async fn export_resumes_from_any_line_without_gaps_or_duplicates() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_prefix_is_found_in_every_one_of_many_sites() {
+async fn export_by_prefix_finds_its_twins_across_many_sites() {
     let world = World::start().await;
     let client = world.client();
     for n in 0..150 {

@@ -22,7 +22,7 @@ fn backup(client: &Client) -> Vec<u8> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn every_kind_of_write_records_its_author_and_the_previous_values() {
+async fn rest_console_batch_import_and_change_writes_record_their_author_and_previous_values() {
     let world = World::start().await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "erp", "scope": "steer"})).expect(201).json();

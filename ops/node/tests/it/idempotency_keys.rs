@@ -55,7 +55,7 @@ async fn retried_write_replays_its_outcome_and_has_no_second_effect() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn reused_malformed_unsupported_and_excess_keys_are_refused() {
+async fn reused_malformed_unsupported_and_excess_idempotency_keys_are_refused() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -111,7 +111,7 @@ async fn reused_malformed_unsupported_and_excess_keys_are_refused() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn key_is_deleted_with_its_twin_as_openapi_documents() {
+async fn idempotency_key_is_deleted_with_its_twin_and_openapi_says_so() {
     let world = World::start().await;
     let client = world.client();
     let put = || keyed(&client, "PUT", "twins/t", "k", json!({"desired": {"n": 1}}));
@@ -189,7 +189,7 @@ async fn retried_site_update_takes_effect_once_despite_intervening_writes() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn key_creates_credentials_once_and_a_retry_gets_409_with_advice() {
+async fn retried_credential_request_with_an_idempotency_key_gets_409_with_advice() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);

@@ -9,7 +9,7 @@ use crate::world::World;
 const METHODS: [&str; 5] = ["get", "put", "patch", "delete", "post"];
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn every_described_operation_exists_and_no_other() {
+async fn each_openapi_path_allows_exactly_its_described_methods() {
     let world = World::start().await;
     let client = world.client();
     let description = client.get("/openapi.json").expect(200).json();

@@ -100,7 +100,7 @@ async fn refused_gateway_reconnects_once_its_expired_certificate_is_renewed() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_secret_that_is_replaced_in_its_file_is_used_at_once() {
+async fn gateway_uses_a_secret_replaced_in_its_file_without_a_restart() {
     let store = Store::open().await;
     store.post("sites/store/gateways", json!({"name": "g1"}));
     let gateway = store.gateway();

@@ -59,7 +59,7 @@ fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn query_that_repeats_a_large_field_hits_the_size_limit_in_every_form() {
+async fn grouped_ordered_and_plain_queries_that_repeat_a_large_field_hit_the_size_limit() {
     let world = World::start().await;
     let client = world.client();
     for n in 0..10 {
@@ -113,7 +113,7 @@ fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn unread_responses_of_a_site_token_use_only_its_share_of_the_budget() {
+async fn site_token_gets_only_a_share_of_the_memory_for_unsent_responses() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "store", "scope": "read", "site": "default"})).expect(201).json();

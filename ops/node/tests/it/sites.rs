@@ -127,7 +127,7 @@ async fn a_gateway_keeps_its_title_and_is_found_by_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_node_shows_itself_and_its_groups() {
+async fn node_list_shows_a_single_node_and_its_raft_group() {
     let world = World::start().await;
     let nodes = world.client().get("nodes").expect(200).json();
     let node = &nodes["nodes"][0];

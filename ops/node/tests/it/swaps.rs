@@ -105,7 +105,7 @@ async fn device_moves_between_cells_unless_it_has_its_own_credentials() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_move_between_cells_waits_for_the_new_leader_to_learn_its_own_claim() {
+async fn device_moves_between_further_cells_are_not_interrupted_by_stale_routing() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];

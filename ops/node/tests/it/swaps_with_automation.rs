@@ -45,13 +45,13 @@ async fn replacing_or_moving_a_device_does_not_copy_values_set_by_rules() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_message_from_another_site_returns_if_its_receiver_moves() {
+async fn queued_message_from_another_site_is_returned_if_its_receiver_moves() {
     let to = json!({"site": "default", "keepDesired": true});
     check_that_waiting_messages_return(|client| drop(client.post("twins/busy/move", to).expect(200))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_message_from_another_site_returns_if_its_receivers_site_is_deleted() {
+async fn queued_message_from_another_site_is_returned_if_its_receivers_site_is_deleted() {
     check_that_waiting_messages_return(|client| {
         answered(|| client.delete("sites/hq?cascade=true"), &[202, 204]);
     })

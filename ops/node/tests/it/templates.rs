@@ -172,7 +172,7 @@ async fn a_replacement_overwrites_the_templates_values_and_a_move_gets_none() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_unknown_id_fails_no_request_of_a_report_token_whose_site_is_in_a_further_cell() {
+async fn posted_messages_for_unknown_twins_are_counted_and_do_not_fail_the_request_in_a_further_cell() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |_| {}).await;
     let admin = &clients[0];

@@ -77,7 +77,7 @@ async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_use
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn all_wrong_tokens_get_the_same_response_and_are_counted() {
+async fn malformed_unknown_and_wrong_tokens_get_the_same_response_and_are_counted() {
     let world = World::start().await;
     let admin = world.client();
     let ci = made(&admin, "ci", "read");
@@ -120,7 +120,7 @@ async fn token_expires_and_only_its_holder_gets_token_expired() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_stream_ends_with_the_token_that_opened_it() {
+async fn event_stream_ends_when_its_token_is_revoked() {
     let world = World::start().await;
     let admin = world.client();
     let watcher = made(&admin, "watcher", "read");

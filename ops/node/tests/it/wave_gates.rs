@@ -62,7 +62,7 @@ impl Fleet {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_pilot_that_falls_back_during_the_soak_time_halts_the_rollout() {
+async fn pilot_device_that_reverts_its_firmware_during_the_soak_time_halts_the_rollout() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
     let soaking = fleet.0.until("changes/fw", |change| change["soaking"] == true);
@@ -91,7 +91,7 @@ async fn pilot_going_offline_during_the_soak_halts_the_rollout_and_resume_contin
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn approval_follows_the_soak_time_and_never_overrides_the_rule() {
+async fn approval_follows_the_soak_time_and_does_not_override_the_applied_percentage() {
     let fleet = Fleet::open().await;
     let plan = json!({"soak": "PT1S", "approve": true, "next": {"appliedPercent": 98}});
     let firmware = fleet.start("fw", plan).await;

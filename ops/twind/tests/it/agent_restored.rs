@@ -49,12 +49,12 @@ fn a_polled_value_is_sent_again_after_a_restore() {
 }
 
 #[test]
-fn held_price_survives_writes_and_agent_restart_until_released() {
+fn price_held_after_a_restore_survives_writes_and_agent_restart_until_released() {
     hold_and_release(true, r#""desired":{"fan":2,"price":199}"#);
 }
 
 #[test]
-fn device_missing_from_backup_is_also_held() {
+fn restore_with_hold_also_holds_a_device_missing_from_the_backup() {
     hold_and_release(false, r#""desired":{"fan":2}"#);
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::process::{Twind, twind};
 
 #[test]
-fn start_succeeds_after_first_start_is_killed_at_any_point() {
+fn start_succeeds_after_first_start_is_killed_at_various_points() {
     // Initialising the data directory takes about 40 ms.
     for step in (0..40_u64).step_by(3) {
         let dir = tempfile::tempdir().unwrap();

@@ -92,7 +92,7 @@ fn node_notifies_ready_then_watchdog_pings_then_stopping() {
 }
 
 #[test]
-fn the_socket_may_be_abstract_and_a_watchdog_for_another_process_is_not_pinged() {
+fn notify_socket_may_be_abstract_and_a_watchdog_for_another_process_is_not_pinged() {
     let dir = tempfile::tempdir().unwrap();
     let name = format!("twind-test-{}", std::process::id());
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();

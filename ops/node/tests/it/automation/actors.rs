@@ -14,7 +14,7 @@ export const pass = ({ call }) => ({ send: [1, 2].map(() => ({ name: 'add', ...c
 export const turn = ({ state }) => ({ state: state + 100 });";
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_first_call_or_message_creates_its_twin_once_within_admit_and_the_callers_rights() {
+async fn first_call_or_message_creates_its_twin_once_within_the_admit_limit_and_the_callers_rights() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |options| options.runner = RunnerCommand::on_thread()).await;
     let admin = &clients[0];

@@ -112,7 +112,7 @@ async fn gateways_and_store_tokens_call_only_their_own_site_and_code_sees_who_ca
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_runs_after_the_causes_that_were_acknowledged_before_it() {
+async fn call_runs_after_the_messages_that_were_accepted_before_it() {
     let store = store(RunnerCommand::beside_test_binary()).await;
     let client = &store.client;
     // Slow messages, so that they are still queued when the call arrives.
@@ -217,7 +217,7 @@ async fn calls_take_effect_once_across_a_site_move_and_a_failover() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_key_is_kept_for_five_minutes_and_its_row_is_then_deleted() {
+async fn idempotency_key_of_a_call_is_kept_for_five_minutes_and_then_expires() {
     let world = World::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);

@@ -101,7 +101,7 @@ async fn blocks_are_deleted_when_older_than_keep_or_with_their_series() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_restored_twin_has_its_blocks_until_they_expire_by_the_restored_clock() {
+async fn restored_series_keeps_its_points_although_the_backup_is_older_than_keep() {
     let clock = Arc::<FastClock>::default();
     let store = with_readings(&clock).await;
     let folder = tempfile::tempdir().unwrap();

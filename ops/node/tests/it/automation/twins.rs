@@ -61,7 +61,7 @@ async fn a_warm_fridge_starts_its_fan_and_its_alarm_reaches_a_signed_webhook() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_new_rule_finds_idle_twins_and_a_store_sees_only_its_own_alarms() {
+async fn new_rule_applies_to_idle_twins_and_a_site_token_sees_only_its_sites_alarms() {
     let store = Store::open().await;
     let client = &store.client;
     report(&store.gateway, "fridge", 9.0).await;
@@ -102,7 +102,7 @@ async fn a_new_rule_finds_idle_twins_and_a_store_sees_only_its_own_alarms() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn filter_refuses_every_kind_of_write_and_names_itself_and_the_path() {
+async fn filter_refuses_single_and_bulk_writes_and_the_error_names_filter_and_path() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/label", json!({"desired": {"price": 2}})).expect(201);
@@ -183,7 +183,7 @@ async fn a_reminder_survives_a_restart() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_offline_store_is_one_alarm() {
+async fn silent_devices_of_an_offline_store_share_one_site_alarm() {
     let store = Store::open().await;
     for number in 0..20 {
         report(&store.gateway, &format!("fridge-{number}"), 4.0).await;

@@ -409,7 +409,7 @@ async fn standby_serves_stale_reads_from_its_own_replica() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
+async fn audit_logs_of_both_nodes_are_read_through_the_standby() {
     let two = NodePair::start_with(true).await;
     let (client, direct) = (two.client(), two.client_of_active());
     // Write alternately on the standby, as if it were active, and on the active node.

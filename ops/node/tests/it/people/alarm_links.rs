@@ -105,7 +105,7 @@ async fn link_code_grants_only_one_alarm_and_six_hours_of_its_readings() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_links_acknowledgement_lapses_after_an_hour_and_needs_a_new_link() {
+async fn acknowledgement_by_link_expires_after_an_hour_and_needs_a_new_link() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     report(&chain.store.gateway, "fridge", 11.0).await;
@@ -155,7 +155,7 @@ async fn the_record_judges_each_reading_by_the_templates_limit_of_its_time() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn retags_and_edits_of_a_limits_source_leave_the_past_as_it_was() {
+async fn site_report_keeps_past_limits_after_retags_and_template_edits() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     let limit = |kind: &str, description: Value| {

@@ -227,7 +227,7 @@ async fn xoauth2_signs_in_with_a_token_of_its_client_credentials() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_link_to_a_rejected_address_backs_off_and_delays_no_other() {
+async fn sign_in_mail_to_a_rejected_address_backs_off_and_delays_no_other_mail() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
     set_up(&admin, &mailbox);

@@ -169,7 +169,7 @@ async fn typo_in_a_policy_notifies_its_fallback_after_a_delay_that_survives_a_re
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_rejected_address_is_no_route_and_a_lapse_without_any_route_stops_the_heartbeat() {
+async fn rejected_address_leaves_a_twin_unrouted_and_a_lapse_without_recipient_stops_the_heartbeat() {
     let mailbox = Mailbox::start().unwrap();
     let monitor = Receiver::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr, monitor.addr]).await;
@@ -197,7 +197,7 @@ async fn a_rejected_address_is_no_route_and_a_lapse_without_any_route_stops_the_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_dead_gateway_opens_a_lapse_only_for_policies_that_its_system_alarm_misses() {
+async fn offline_gateway_opens_a_lapse_only_if_a_policy_does_not_select_its_system_alarm() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
     set_up(&admin, &mailbox);

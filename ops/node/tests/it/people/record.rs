@@ -123,7 +123,7 @@ async fn a_past_day_stays_as_it_was_through_a_retag_a_rename_and_a_deletion() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_preview_names_lost_readings_and_steps_across_midnight() {
+async fn config_preview_warns_of_lost_readings_and_of_series_steps_that_span_midnight() {
     let world = World::start().await;
     let admin = world.client();
     let series = |keep| json!({"path": "properties.reported.temperature", "step": "PT1H", "keep": keep});

@@ -98,7 +98,7 @@ impl Office {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn user_info_supplies_missing_claims_and_its_unverified_email_wins() {
+async fn user_info_supplies_missing_claims_and_can_mark_an_email_as_unverified() {
     let office = Office::start().await;
     let thin = json!({ "email": ANNA });
     let verified = json!({"email": ANNA, "email_verified": true});
@@ -119,7 +119,7 @@ async fn user_info_supplies_missing_claims_and_its_unverified_email_wins() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn withdrawn_trust_ends_sessions_permanently() {
+async fn sessions_end_permanently_when_address_trust_or_the_sign_in_settings_are_removed() {
     let office = Office::start().await;
     office.trust_addresses(true);
     let guest = office.sign_in(&json!({"sub": "guest", "email": ANNA}), json!({})).unwrap();
@@ -135,7 +135,7 @@ async fn withdrawn_trust_ends_sessions_permanently() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn sign_in_secret_is_never_shown() {
+async fn saving_the_sign_in_settings_returns_no_secret() {
     let office = Office::start().await;
     assert_eq!(office.trust_addresses(false)["secret"], Value::Null);
     office.world.node.shutdown().await;

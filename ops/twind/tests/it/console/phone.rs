@@ -85,7 +85,7 @@ fn use_phone(browser: &Browser, language: &str) {
 }
 
 #[test]
-fn three_taps_acknowledge_an_alarm_in_each_language_and_a_scanner_does_not() {
+fn three_taps_acknowledge_an_alarm_in_each_language_and_a_mail_scanner_does_not() {
     let Some(browser) = Browser::start() else { return };
     let chain = Chain::start();
     let mut link = String::new();

@@ -81,7 +81,7 @@ fn event_with_value(client: &mut Device, what: &str, at: &str, value: &Value) ->
 }
 
 #[test]
-fn client_is_notified_of_changes_by_any_writer_across_a_restart() {
+fn client_is_notified_of_changes_by_rest_and_aws_clients_across_a_restart() {
     check_change_notifications(3);
 }
 
@@ -270,7 +270,7 @@ fn update_creates_the_thing_only_with_open_enrolment() {
 }
 
 #[test]
-fn shadow_works_despite_a_will_and_publishes_to_unsupported_topics() {
+fn shadow_works_for_a_client_that_sets_a_will_and_publishes_to_unsupported_topics() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut client = Client::connect_as(&node, &certificate);

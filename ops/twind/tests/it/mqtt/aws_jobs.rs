@@ -200,7 +200,7 @@ fn the_sdk_runs_a_job_through_a_reboot_and_a_failover_and_a_failure_halts_the_wa
 }
 
 #[test]
-fn the_method_publish_reaches_only_the_devices_own_matching_subscription() {
+fn calling_the_publish_method_reaches_only_the_devices_own_matching_subscription() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let [other, office] = ["lamp-9", "office"].map(|name| Certificate::new(dir.path(), name));

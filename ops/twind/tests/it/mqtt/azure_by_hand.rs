@@ -41,7 +41,7 @@ pub fn token(key: &str, resource: &str, ends: u64) -> String {
 }
 
 #[test]
-fn token_is_accepted_until_expiry_in_any_id_encoding() {
+fn sas_token_is_accepted_until_expiry_with_a_singly_or_doubly_encoded_id() {
     let dir = tempfile::tempdir().unwrap();
     let (node, id) = (Node::start(dir.path()), "floor:2=lamp@7");
     let key = node.register(id);
@@ -59,7 +59,7 @@ fn token_is_accepted_until_expiry_in_any_id_encoding() {
 }
 
 #[test]
-fn any_will_is_accepted_and_a_telemetry_will_is_published() {
+fn will_for_an_unsupported_topic_is_accepted_and_a_telemetry_will_is_published() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = Client::connect_as(&node, &certificate);
@@ -412,7 +412,7 @@ fn reconnecting_device_receives_hundreds_of_missed_removals() {
 }
 
 #[test]
-fn a_device_may_answer_a_call_with_any_signed_status() {
+fn device_may_answer_a_call_with_a_negative_or_very_large_status() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = connect_device(&node, &certificate);

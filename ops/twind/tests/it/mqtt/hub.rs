@@ -270,7 +270,7 @@ fn ask(node: &Node, target: &str, token: &str) -> (u16, Value) {
 }
 
 #[test]
-fn the_port_serves_mqtt_and_azures_routes_and_nothing_else() {
+fn https_port_serves_mqtt_and_azure_routes_but_not_the_rest_api() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let (key, device_key) = (policy(&node, "office", json!({ "scope": "operate" })), node.register("lamp-7"));

@@ -53,7 +53,7 @@ fn the_sdk_for_python_schedules_and_cancels_updates_of_twins() {
 }
 
 #[test]
-fn the_sdk_for_node_schedules_a_method_and_reads_what_each_device_answered() {
+fn the_sdk_for_nodejs_schedules_a_method_and_reads_each_devices_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let key = policy(&node, "office", json!({ "scope": "steer" }));

@@ -96,7 +96,7 @@ fn the_python_sdk_provisions_and_reports() {
 }
 
 #[test]
-fn the_node_sdk_provisions_and_reports() {
+fn the_nodejs_sdk_provisions_and_reports() {
     first_boots(|| node_js_with("azure-iot-provisioning-device-mqtt"), "azure_first_boot.js");
 }
 

@@ -66,7 +66,7 @@ fn standby_forwards_a_websocket_device() {
 }
 
 #[test]
-fn signature_4_upgrade_is_refused_with_advice() {
+fn websocket_upgrade_with_aws_signature_v4_is_refused_with_advice() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path());
     let mut stream = tls(Ipv4Addr::LOCALHOST, &node, trusting(&node), (443, "http/1.1"));
@@ -89,7 +89,7 @@ fn signature_4_upgrade_is_refused_with_advice() {
 }
 
 #[test]
-fn aws_sdk_with_signature_4_is_refused() {
+fn aws_sdk_with_signature_v4_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = (node(dir.path()), Certificate::new(dir.path(), "lamp-8"));
     let Some(mut client) = Device::start_aws(&node, 3, None, "app", &certificate) else { return };

@@ -14,7 +14,7 @@ fn pin(store: &Store, gateway: usize) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn pinned_gateway_takes_over_uplink_however_often_the_pin_changes() {
+async fn repeated_pin_changes_move_the_uplink_without_backoff() {
     /// Enough pin changes that the backoff between changes of holder would exceed the test's timeout, if it applied to
     /// pins.
     const TIMES: u64 = 13;

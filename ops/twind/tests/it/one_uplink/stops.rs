@@ -4,7 +4,7 @@ use super::store::Store;
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_holder_hands_over_uplink_every_time() {
+async fn repeated_graceful_stops_of_the_holder_hand_over_the_uplink_without_backoff() {
     /// More than the four holder changes that are allowed without a backoff. Graceful handovers must not count towards
     /// those.
     const TIMES: usize = 6;
