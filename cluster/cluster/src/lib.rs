@@ -19,6 +19,7 @@ mod node;
 mod refusals;
 mod registry;
 pub mod rows;
+mod thread_safe;
 
 use twin_core::numbers::CellId;
 

@@ -29,51 +29,54 @@ use crate::registry::RegistryHandle;
 use crate::registry::auto_placement::DistanceMeasurements;
 use crate::registry::directory::{CellDirectory, SiteGates};
 use crate::registry::moves::SiteMoveLocks;
+use crate::thread_safe::thread_safe;
 
-/// All components of this node's replica of one cell: its Raft group, directory, twin store, gateway sessions and
-/// locks.
-///
-/// There is one per replica, shared by all clones of the [`CellHandle`], which dereferences to it and has the cell's
-/// operations. The type `CellStore` is only the twin store, in the field `store`.
-pub struct CellReplica {
-    pub(crate) id: CellId,
-    pub(crate) node: Arc<SharedNodeState>,
-    /// The directory of the cell's sites. In the first cell it is also the registry.
-    pub(crate) directory: Arc<CellDirectory>,
-    /// The twin store.
-    pub(crate) store: Arc<CellStore>,
-    pub(crate) gateways: CellGateways,
-    pub(crate) sessions: Arc<GatewaySessions>,
-    pub(crate) methods: Arc<MethodCalls>,
-    pub(crate) uplinks: UplinkArbiter,
-    pub(crate) new_devices: super::session_backend::NewDevices,
-    pub(crate) gates: Arc<SiteGates>,
-    pub(crate) removals: RunningDeletions,
-    pub(crate) features: FeatureStates,
-    /// Commands that wait for a claim on their twin's id.
-    pub(crate) waiting_for_claims: ClaimQueue,
-    /// Serializes the read-modify-write changes of sites' device lists.
-    pub(crate) listing_devices: tokio::sync::Mutex<()>,
-    /// Lets only one batch of repeated attaches be confirmed from stored rows at a time, so that this work uses at most
-    /// one CPU core.
-    pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
-    pub(crate) transfer_locks: TransferLocks,
-    pub(crate) moving_sites: SiteMoveLocks,
-    /// Tracks changes to the series blocks of sites that are moving out.
-    pub(crate) block_watches: crate::registry::moves::BlockWatches,
-    /// Incremented when a site that moves in brings MQTT wills along.
-    pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,
-    pub(crate) nearness: DistanceMeasurements,
-    pub(crate) site_sizes: crate::registry::controller::SiteSizes,
-    pub(crate) observers: Arc<EventBroadcaster>,
-    pub(crate) counters: Arc<ClusterCounters>,
-    /// Commit counters of the cell's group.
-    pub(crate) commits: Arc<twin_consensus::CommitCounters>,
-    pub(crate) group: Mutex<Option<RaftGroup>>,
-    pub(crate) route: Arc<LeaderRoute>,
-    pub(crate) hosts: Arc<GroupHosts>,
-    /// Cancelled when the node stops or the cell is removed, which ends the cell's tasks.
-    pub(crate) stop: CancellationToken,
+thread_safe! {
+    /// All components of this node's replica of one cell: its Raft group, directory, twin store, gateway sessions and
+    /// locks.
+    ///
+    /// There is one per replica, shared by all clones of the [`CellHandle`], which dereferences to it and has the cell's
+    /// operations. The type `CellStore` is only the twin store, in the field `store`.
+    pub struct CellReplica {
+        pub(crate) id: CellId,
+        pub(crate) node: Arc<SharedNodeState>,
+        /// The directory of the cell's sites. In the first cell it is also the registry.
+        pub(crate) directory: Arc<CellDirectory>,
+        /// The twin store.
+        pub(crate) store: Arc<CellStore>,
+        pub(crate) gateways: CellGateways,
+        pub(crate) sessions: Arc<GatewaySessions>,
+        pub(crate) methods: Arc<MethodCalls>,
+        pub(crate) uplinks: UplinkArbiter,
+        pub(crate) new_devices: super::session_backend::NewDevices,
+        pub(crate) gates: Arc<SiteGates>,
+        pub(crate) removals: RunningDeletions,
+        pub(crate) features: FeatureStates,
+        /// Commands that wait for a claim on their twin's id.
+        pub(crate) waiting_for_claims: ClaimQueue,
+        /// Serializes the read-modify-write changes of sites' device lists.
+        pub(crate) listing_devices: tokio::sync::Mutex<()>,
+        /// Lets only one batch of repeated attaches be confirmed from stored rows at a time, so that this work uses at most
+        /// one CPU core.
+        pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
+        pub(crate) transfer_locks: TransferLocks,
+        pub(crate) moving_sites: SiteMoveLocks,
+        /// Tracks changes to the series blocks of sites that are moving out.
+        pub(crate) block_watches: crate::registry::moves::BlockWatches,
+        /// Incremented when a site that moves in brings MQTT wills along.
+        pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,
+        pub(crate) nearness: DistanceMeasurements,
+        pub(crate) site_sizes: crate::registry::controller::SiteSizes,
+        pub(crate) observers: Arc<EventBroadcaster>,
+        pub(crate) counters: Arc<ClusterCounters>,
+        /// Commit counters of the cell's group.
+        pub(crate) commits: Arc<twin_consensus::CommitCounters>,
+        pub(crate) group: Mutex<Option<RaftGroup>>,
+        pub(crate) route: Arc<LeaderRoute>,
+        pub(crate) hosts: Arc<GroupHosts>,
+        /// Cancelled when the node stops or the cell is removed, which ends the cell's tasks.
+        pub(crate) stop: CancellationToken,
+    }
 }
 
 /// The handle to this node's replica of one cell, through which callers reach its twins, sites, gateways and events.

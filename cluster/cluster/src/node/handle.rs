@@ -24,40 +24,43 @@ use crate::node::routing::NodeRole;
 use crate::registry::RegistryHandle;
 use crate::registry::directory::CellDirectory;
 use crate::registry::moves::MoveSignals;
+use crate::thread_safe::thread_safe;
 
-/// Node-wide state: storage, links to other nodes, and cluster metadata. Sites, twins and sessions belong to a cell
-/// instead.
-pub struct SharedNodeState {
-    pub(crate) options: ClusterOptions,
-    pub(crate) clock: Arc<dyn Clock>,
-    /// The local replica of the registry (nodes, tokens, cells), whose rows belong to the first cell's Raft group.
-    pub(crate) registry: Arc<CellDirectory>,
-    pub(crate) membership: Arc<Membership>,
-    /// Links to other nodes; `None` on a standalone node.
-    pub(crate) peers: Option<PeerLinks>,
-    pub(crate) budgets: Arc<StorageBudgets>,
-    pub(crate) storage: Mutex<Option<Storage>>,
-    /// This node's running replicas of further cells. Emptied at shutdown.
-    pub(crate) further_cells: Mutex<BTreeMap<CellId, CellHandle>>,
-    /// The leader of each cell that has no usable replica on this node, as last reported by one of the cell's voters.
-    pub(crate) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
-    /// For each cell, the number of consecutive checks at which its leader did not respond.
-    pub(crate) missed_leader_checks: Mutex<BTreeMap<CellId, u32>>,
-    /// Whether this node leads a further cell.
-    pub(crate) leads_further_cell: watch::Sender<bool>,
-    /// Whether this node knows of further cells, and so redirects gateways to their cell's leader.
-    pub(crate) redirects_gateways: watch::Sender<bool>,
-    pub(crate) granting: IdsBeingGranted,
-    /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites, including
-    /// those that this node has placed since.
-    pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
-    /// Signals for the site moves that this node drives.
-    pub(crate) moves: MoveSignals,
-    pub(crate) controller: crate::registry::controller::ControllerState,
-    /// Permits for queries that scan all twins.
-    pub(crate) scans: Arc<Semaphore>,
-    pub(crate) tasks: TaskTracker,
-    pub(crate) stop: CancellationToken,
+thread_safe! {
+    /// Node-wide state: storage, links to other nodes, and cluster metadata. Sites, twins and sessions belong to a cell
+    /// instead.
+    pub struct SharedNodeState {
+        pub(crate) options: ClusterOptions,
+        pub(crate) clock: Arc<dyn Clock>,
+        /// The local replica of the registry (nodes, tokens, cells), whose rows belong to the first cell's Raft group.
+        pub(crate) registry: Arc<CellDirectory>,
+        pub(crate) membership: Arc<Membership>,
+        /// Links to other nodes; `None` on a standalone node.
+        pub(crate) peers: Option<PeerLinks>,
+        pub(crate) budgets: Arc<StorageBudgets>,
+        pub(crate) storage: Mutex<Option<Storage>>,
+        /// This node's running replicas of further cells. Emptied at shutdown.
+        pub(crate) further_cells: Mutex<BTreeMap<CellId, CellHandle>>,
+        /// The leader of each cell that has no usable replica on this node, as last reported by one of the cell's voters.
+        pub(crate) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
+        /// For each cell, the number of consecutive checks at which its leader did not respond.
+        pub(crate) missed_leader_checks: Mutex<BTreeMap<CellId, u32>>,
+        /// Whether this node leads a further cell.
+        pub(crate) leads_further_cell: watch::Sender<bool>,
+        /// Whether this node knows of further cells, and so redirects gateways to their cell's leader.
+        pub(crate) redirects_gateways: watch::Sender<bool>,
+        pub(crate) granting: IdsBeingGranted,
+        /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites, including
+        /// those that this node has placed since.
+        pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
+        /// Signals for the site moves that this node drives.
+        pub(crate) moves: MoveSignals,
+        pub(crate) controller: crate::registry::controller::ControllerState,
+        /// Permits for queries that scan all twins.
+        pub(crate) scans: Arc<Semaphore>,
+        pub(crate) tasks: TaskTracker,
+        pub(crate) stop: CancellationToken,
+    }
 }
 
 /// The handle to this node: its lifecycle, its replicas of cells and its links to other nodes. Cheap to clone.

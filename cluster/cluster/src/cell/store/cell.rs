@@ -38,33 +38,36 @@ use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
 use crate::registry::directory::{CellDirectory, CellRow};
 use crate::rows::{decode, encode};
+use crate::thread_safe::thread_safe;
 
-/// The twin store of one cell on this node: admission control, the grain table, version floors and stored events.
-///
-/// Despite its name, this is not the whole cell. It is the field `store` of `CellReplica`, which also has the Raft group,
-/// the directory and the gateway sessions, and which callers reach through `CellHandle`. It outlives leaderships; the
-/// state of one leadership is a [`CellLeadership`].
-pub(crate) struct CellStore {
-    me: Weak<Self>,
-    pub(super) reader: GroupReader,
-    /// The number of the current leadership epoch; 0 if this node does not lead. An atomic, since it is checked under
-    /// the grain table's locks.
-    epoch: AtomicU64,
-    term: AtomicU64,
-    leadership: RwLock<Option<Arc<CellLeadership>>>,
-    /// The directory of the sites that the cell serves.
-    pub(super) directory: OnceLock<Arc<CellDirectory>>,
-    hook_context: OnceLock<HookContext>,
-    pub(super) grains: GrainTable<CellLeadership>,
-    pub(super) floors: VersionFloors,
-    pub(super) kept_events: Arc<EventRetention>,
-    replays: EventReplayer,
-    pub(super) observers: Arc<EventBroadcaster>,
-    admission: Arc<AdmissionControl>,
-    budgets: Arc<StorageBudgets>,
-    counters: Arc<ClusterCounters>,
-    pub(super) runtime: Handle,
-    ready: tokio::sync::watch::Sender<bool>,
+thread_safe! {
+    /// The twin store of one cell on this node: admission control, the grain table, version floors and stored events.
+    ///
+    /// Despite its name, this is not the whole cell. It is the field `store` of `CellReplica`, which also has the Raft group,
+    /// the directory and the gateway sessions, and which callers reach through `CellHandle`. It outlives leaderships; the
+    /// state of one leadership is a [`CellLeadership`].
+    pub(crate) struct CellStore {
+        me: Weak<Self>,
+        pub(super) reader: GroupReader,
+        /// The number of the current leadership epoch; 0 if this node does not lead. An atomic, since it is checked under
+        /// the grain table's locks.
+        epoch: AtomicU64,
+        term: AtomicU64,
+        leadership: RwLock<Option<Arc<CellLeadership>>>,
+        /// The directory of the sites that the cell serves.
+        pub(super) directory: OnceLock<Arc<CellDirectory>>,
+        hook_context: OnceLock<HookContext>,
+        pub(super) grains: GrainTable<CellLeadership>,
+        pub(super) floors: VersionFloors,
+        pub(super) kept_events: Arc<EventRetention>,
+        replays: EventReplayer,
+        pub(super) observers: Arc<EventBroadcaster>,
+        admission: Arc<AdmissionControl>,
+        budgets: Arc<StorageBudgets>,
+        counters: Arc<ClusterCounters>,
+        pub(super) runtime: Handle,
+        ready: tokio::sync::watch::Sender<bool>,
+    }
 }
 
 impl CellStore {

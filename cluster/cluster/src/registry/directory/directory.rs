@@ -34,34 +34,37 @@ use crate::FIRST_CELL;
 use crate::limits::SITE_KEYS_MAX;
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
+use crate::thread_safe::thread_safe;
 
-/// Reads and commits one cell's metadata, such as its sites. In the first cell it also holds the registry's nodes,
-/// cells and tokens.
-pub(crate) struct CellDirectory {
-    /// The cell that this directory belongs to.
-    pub(super) id: CellId,
-    /// In a further cell, the local registry, which says which sites belong here. `None` in the first cell.
-    pub(super) registry: Option<Arc<Self>>,
-    /// Sites that are sealed for a move, whose requests this cell refuses.
-    pub(crate) sealed: Arc<SealedSites>,
-    pub(super) has_further_cells: AtomicBool,
-    /// The counter for the claim numbers that this process allocates.
-    pub(super) claims_numbered: AtomicU64,
-    reader: GroupReader,
-    clock: Arc<dyn Clock>,
-    lead: RwLock<Option<LeaderHandle>>,
-    /// The cached lineage (see [`crate::node::stored::recovery`]); 0 until there are rows. Only a restore or recovery
-    /// changes it.
-    lineage: AtomicU64,
-    /// The monotonic time at which this node began to lead.
-    begun: RwLock<Duration>,
-    ready: tokio::sync::watch::Sender<bool>,
-    /// Serializes read-modify-write changes of the rows.
-    writing: tokio::sync::Mutex<()>,
-    pub(super) site_count: SiteCount,
-    pub(super) session_bytes: SessionBytes,
-    pub(crate) token_cache: TokenCache,
-    pub(super) token_counts: CachedTokenCounts,
+thread_safe! {
+    /// Reads and commits one cell's metadata, such as its sites. In the first cell it also holds the registry's nodes,
+    /// cells and tokens.
+    pub(crate) struct CellDirectory {
+        /// The cell that this directory belongs to.
+        pub(super) id: CellId,
+        /// In a further cell, the local registry, which says which sites belong here. `None` in the first cell.
+        pub(super) registry: Option<Arc<Self>>,
+        /// Sites that are sealed for a move, whose requests this cell refuses.
+        pub(crate) sealed: Arc<SealedSites>,
+        pub(super) has_further_cells: AtomicBool,
+        /// The counter for the claim numbers that this process allocates.
+        pub(super) claims_numbered: AtomicU64,
+        reader: GroupReader,
+        clock: Arc<dyn Clock>,
+        lead: RwLock<Option<LeaderHandle>>,
+        /// The cached lineage (see [`crate::node::stored::recovery`]); 0 until there are rows. Only a restore or recovery
+        /// changes it.
+        lineage: AtomicU64,
+        /// The monotonic time at which this node began to lead.
+        begun: RwLock<Duration>,
+        ready: tokio::sync::watch::Sender<bool>,
+        /// Serializes read-modify-write changes of the rows.
+        writing: tokio::sync::Mutex<()>,
+        pub(super) site_count: SiteCount,
+        pub(super) session_bytes: SessionBytes,
+        pub(crate) token_cache: TokenCache,
+        pub(super) token_counts: CachedTokenCounts,
+    }
 }
 
 impl CellDirectory {
