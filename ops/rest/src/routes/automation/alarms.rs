@@ -16,7 +16,7 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
-use super::description::NoteInput;
+use super::people_description::NoteInput;
 use crate::RestState;
 use crate::all_cells::{PARTIAL, missing_cells, suggest_partial};
 use crate::request::body::{AcceptedContentType, check_content_type, malformed, members, read_bytes};

@@ -16,9 +16,8 @@ use twin_notification::Notification;
 use twin_people::SignIn;
 use utoipa::ToSchema;
 
-use super::description::{
-    BehaviourInput, FilterInput, PolicyInput, RoleInput, RuleInput, SeriesInput, SignInInput, SinkInput, TemplateInput,
-};
+use super::description::{BehaviourInput, FilterInput, RuleInput, SeriesInput, SinkInput, TemplateInput};
+use super::people_description::{PolicyInput, RoleInput, SignInInput};
 use super::warnings::warnings;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};

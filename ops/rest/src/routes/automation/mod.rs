@@ -10,6 +10,7 @@ pub(crate) mod definitions;
 mod description;
 pub(crate) mod edits;
 mod mutes;
+mod people_description;
 mod readings;
 pub(crate) mod reminders;
 mod report;

@@ -10,7 +10,7 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_notification::{Mute, NewMute};
 
-use super::description::MuteInput;
+use super::people_description::MuteInput;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
