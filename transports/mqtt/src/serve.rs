@@ -388,7 +388,12 @@ fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
         Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
         _ => ConnackFailure::Unavailable,
     };
-    ConnectRefusal { denial, device: device.to_string(), why: refusal.to_string() }
+    let why = match refusal {
+        // The usual advice is for gateways: a site's enrolment admits no MQTT device.
+        Refusal::NotFound { .. } => format!("there is no twin {device}: register or import the device first"),
+        refusal => refusal.to_string(),
+    };
+    ConnectRefusal { denial, device: device.to_string(), why }
 }
 
 /// Runs the TLS handshake. No TLS state is allocated until the client has sent its first byte.

@@ -1,4 +1,4 @@
-//! Reads the public key, the common name and the expiry of an X.509 certificate in DER, which webpki does not expose. Nothing is verified here.
+//! Reads the public key, the common name, the CA flag and the expiry of an X.509 certificate in DER, which webpki does not expose. Nothing is verified here.
 
 use twin_core::numbers::WallTime;
 use twin_core::time_text::parse_time;
@@ -12,12 +12,17 @@ const OBJECT_IDENTIFIER: u8 = 0x06;
 const UTF8_STRING: u8 = 0x0c;
 const PRINTABLE_STRING: u8 = 0x13;
 const IA5_STRING: u8 = 0x16;
+const BOOLEAN: u8 = 0x01;
+const OCTET_STRING: u8 = 0x04;
+const EXTENSIONS: u8 = 0xa3;
 const BIT_STRING: u8 = 0x03;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 /// The object identifier 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+/// The object identifier 2.5.29.19.
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 
 /// The first element: its tag, its contents, and the remaining bytes.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
@@ -87,6 +92,32 @@ pub fn common_name(certificate: &[u8]) -> Option<&str> {
         }
     }
     str::from_utf8(found?).ok()
+}
+
+/// Do the certificate's basic constraints mark it as a CA?
+pub fn is_ca(certificate: &[u8]) -> bool {
+    let flag = || {
+        let (mut extensions, _) = inside(SEQUENCE, find(EXTENSIONS, from_validity(certificate)?)?)?;
+        loop {
+            let (extension, rest) = inside(SEQUENCE, extensions)?;
+            extensions = rest;
+            if let (BASIC_CONSTRAINTS, rest) = inside(OBJECT_IDENTIFIER, extension)? {
+                return inside(BOOLEAN, inside(SEQUENCE, find(OCTET_STRING, rest)?)?.0);
+            }
+        }
+    };
+    matches!(flag(), Some(([0xff], _)))
+}
+
+/// The contents of the first of these elements that has the tag.
+fn find(tag: u8, mut der: &[u8]) -> Option<&[u8]> {
+    loop {
+        let (found, content, rest) = element(der)?;
+        if found == tag {
+            return Some(content);
+        }
+        der = rest;
+    }
 }
 
 /// The signed fields of a certificate, from its validity on.

@@ -57,18 +57,18 @@ pub(crate) enum GroupCommand {
     Put {
         /// The credential's name.
         name: String,
-        /// The ids that it admits. `*` stands for any text and `{site}` for the device's site, as in 'fridge-{site}-*'.
+        /// The ids that it admits. One `*` stands for any text, and one `{site}` for the device's site, as in 'fridge-{site}-*'.
         #[arg(long, value_name = "PATTERN")]
         ids: String,
         /// Admit only the devices of this site; can be repeated [default: all sites]
         #[arg(long, value_name = "SITE")]
         site: Vec<String>,
         /// A file with the group's key in base64, as Azure shows it.
-        #[arg(long, value_name = "FILE", required_unless_present = "ca", conflicts_with = "ca")]
+        #[arg(long, value_name = "FILE", required_unless_present = "group_ca", conflicts_with = "group_ca")]
         key_file: Option<PathBuf>,
         /// The certificate, in PEM or DER, of a root or intermediate CA. A device's certificate must have the device's id as its common name.
         #[arg(long, value_name = "FILE")]
-        ca: Option<PathBuf>,
+        group_ca: Option<PathBuf>,
     },
     /// List the group credentials, without their keys.
     List,

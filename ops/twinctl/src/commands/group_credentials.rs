@@ -20,9 +20,9 @@ const PATH: &str = "group-credentials";
 /// Carries out `twinctl azure group ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: GroupCommand) -> Result<(), CommandError> {
     match command {
-        GroupCommand::Put { name, ids, site, key_file, ca } => {
+        GroupCommand::Put { name, ids, site, key_file, group_ca } => {
             let key = key_file.as_deref().map(read_key).transpose()?;
-            let ca = ca.as_deref().map(certificate_file::read).transpose()?;
+            let ca = group_ca.as_deref().map(certificate_file::read).transpose()?;
             let body = json!({ "ids": ids, "sites": site, "key": key, "ca": ca });
             let answer =
                 client.ask(Request::new(Method::PUT, ApiPath::new(PATH).segment(&name)?).json(body.to_string()))?;
@@ -46,8 +46,8 @@ fn read_key(path: &Path) -> Result<String, CommandError> {
     let failed = |what: String| CommandError::Usage(format!("key file {}: {what}", path.display()));
     let bytes = read_given_file(path, CERTIFICATE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
     // A file that was given by mistake, such as a private key, must not leave this machine.
-    match str::from_utf8(&bytes).map(str::trim) {
-        Ok(key) if !key.contains(char::is_whitespace) => Ok(key.to_owned()),
+    match str::from_utf8(&bytes).map(|text| text.split_whitespace().collect::<String>()) {
+        Ok(key) if key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte)) => Ok(key),
         _ => Err(failed("the file must contain only the key, in base64; no request was sent".to_owned())),
     }
 }

@@ -7,20 +7,22 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
-use super::certificate::{CertificateError, chain_of, read_certificate};
+use super::certificate::{chain_of, read_certificate};
 
 /// Reads a CA's certificate, and returns it in DER. Refuses several certificates, since it would be unclear which of them to trust.
-pub fn authority_from_pem(pem: &str) -> Result<Vec<u8>, CertificateError> {
+pub fn authority_from_pem(pem: &str) -> Result<Vec<u8>, String> {
     if pem.contains("PRIVATE KEY-----") {
-        return Err(CertificateError::PrivateKey);
+        return Err("the PEM text contains a private key: send only the CA's certificate".to_owned());
     }
-    let [certificate] = &chain_of(pem)?[..] else {
-        let message = "there are several certificates: give only that of the CA to trust".to_owned();
-        return Err(CertificateError::Pem { message });
+    let [certificate] = &chain_of(pem).map_err(|error| error.to_string())?[..] else {
+        return Err("there are several certificates: give only that of the root or intermediate CA to trust".to_owned());
     };
-    read_certificate(certificate)?;
-    anchor_from_trusted_cert(certificate)
-        .map_err(|error| CertificateError::Unreadable { message: error.to_string() })?;
+    read_certificate(certificate).map_err(|error| error.to_string())?;
+    anchor_from_trusted_cert(certificate).map_err(explain)?;
+    // webpki trusts any anchor, so a device's certificate would let that device issue certificates for the whole group.
+    if !twin_x509::is_ca(certificate) {
+        return Err("this is not the certificate of a CA: its basic constraints lack CA:TRUE".to_owned());
+    }
     Ok(certificate.to_vec())
 }
 

@@ -222,6 +222,10 @@ impl<'a> StoredTwin<'a> {
                 if self.changed_by(SectionKind::Desired, path)?.is_some() {
                     return Ok(Convergence::Superseded);
                 }
+                // The node itself stops offering a cancelled job, so the device has nothing to confirm.
+                if crate::aws::is_in_job(path) {
+                    return Ok(Convergence::Applied);
+                }
                 let mut rest = self.head()?.rest;
                 rest.raw()?;
                 let delivered = rest.unsigned()?;

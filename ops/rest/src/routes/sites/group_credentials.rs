@@ -101,6 +101,11 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let given = members(body.value, &["ids", "sites", "key", "ca"], "a group credential")?;
     let credential =
         GroupCredential { name, ids: ids(&given)?, sites: sites(&given)?, proof: proof(&given, rest.clock.wall())? };
+    for site in &credential.sites {
+        if rest.cluster.registry()?.cell_of_site(site)?.is_none() {
+            return Err(HttpProblem::rule("bad-sites", "/sites", format!("there is no site {site}: create it first")));
+        }
+    }
     let shown = described(&credential);
     audit_detail(&request, format!("group {} for the ids {}", shown.kind, shown.ids));
     let is_new = credentials(&rest)?.put(credential).await?;
@@ -157,7 +162,7 @@ fn proof(given: &Members, now: WallTime) -> Result<GroupProof, HttpProblem> {
         }
         (None, Some(pem)) => {
             let authority = authority_from_pem(pem.as_str().unwrap_or_default())
-                .map_err(|error| HttpProblem::rule("bad-certificate", "/ca", error.to_string()))?;
+                .map_err(|error| HttpProblem::rule("bad-certificate", "/ca", error))?;
             match describe_authority(&authority) {
                 (_, Some(expiry)) if expiry <= now => Err(HttpProblem::rule(
                     "certificate-expired",

@@ -140,6 +140,9 @@ fn a_device_that_starts_a_job_and_never_returns_halts_the_change() {
     drop(client);
     let change = || node.twind.request("GET", "changes/fw", None).1;
     wait_for("the device counts as rejected", change, |change| change["counts"]["rejected"] == 1);
+    let revert = node.twind.request("POST", "changes/fw/revert", None).1;
+    let revert = || node.twind.request("GET", &format!("changes/{}", revert["id"].as_str().unwrap()), None).1;
+    wait_for("the cancellation needs no confirmation", revert, |revert| revert["counts"]["applied"] == 1);
 }
 
 fn connect_sdk(node: &Node, thing: &str, certificate: &Certificate) -> Option<Device> {

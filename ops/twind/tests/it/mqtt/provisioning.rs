@@ -61,7 +61,7 @@ fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str) {
     let authority = Authority::new("factory");
     std::fs::write(dir.path().join("ca.pem"), &authority.pem).unwrap();
     std::fs::write(dir.path().join("group.key"), STANDARD.encode(GROUP_KEY) + "\r\n").unwrap();
-    for (name, flag, file) in [("keys", "--key-file", "group.key"), ("factory", "--ca", "ca.pem")] {
+    for (name, flag, file) in [("keys", "--key-file", "group.key"), ("factory", "--group-ca", "ca.pem")] {
         let file = dir.path().join(file);
         let shown = twinctl(
             dir.path(),
@@ -193,6 +193,8 @@ fn group_credentials_are_bounded_and_survive_a_restore() {
     for refused in [
         json!({ "ids": "*" }),
         json!({ "ids": "*", "key": "AAAA" }),
+        json!({ "ids": "*", "ca": authority.issue(dir.path(), "f-1", |_| ()).pem }),
+        json!({ "ids": "*", "ca": authority.pem, "sites": ["mistyped"] }),
         json!({ "ids": "*", "ca": authority.pem.repeat(2) }),
     ] {
         assert_eq!(put(&node, "group-credentials/keys", refused), 422);
