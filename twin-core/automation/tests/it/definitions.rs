@@ -27,11 +27,7 @@ fn a_mistake_is_refused_with_its_place_and_changes_nothing() {
             r#"{"when": "properties.reported.t > 8", "desired": {"aws:job": {"id": "a", "document": "{}"}}}"#,
             "/desired",
         ),
-        (
-            twin_automation::DefinitionKind::Template,
-            r#"{"id": "f-*", "desired": {"aws:job": {"id": "a", "document": "{}"}}}"#,
-            "/desired",
-        ),
+        (Template, r#"{"id": "f-*", "desired": {"aws:job": {"id": "a", "document": "{}"}}}"#, "/desired"),
         (Filter, r#"{"desired": {"type": []}}"#, "/desired/type"),
         (Series, r#"{"path": "temperature"}"#, "/path"),
         (Series, r#"{"path": "properties.reported.t", "step": "PT1S"}"#, "/step"),

@@ -2,8 +2,6 @@
 
 #![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
 
-use std::collections::BTreeMap;
-
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::ParameterIn;

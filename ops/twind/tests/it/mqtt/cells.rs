@@ -201,7 +201,7 @@ fn site_move_preserves_device_access_and_lockouts() {
         request_until(node, "PUT", "twins/stolen", &json!({"site": "store"}), &[200, 201]);
         let code = std::cell::Cell::new(0);
         retry_exchange("a thief", || {
-            code.set(answer_to(&|| Client::connect(node).sign_in("stolen", &stolen_key, true)[1]))
+            code.set(answer_to(&|| Client::connect(node).sign_in("stolen", &stolen_key, true)[1]));
         });
         assert_eq!(code.get(), 5, "the stolen key works in cell {cell}");
     }
