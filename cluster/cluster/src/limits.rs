@@ -115,8 +115,8 @@ pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time that a cell waits for a newly granted claim to reach the local registry replica. The cell's other
 /// claims wait meanwhile.
 pub const GRANTED_CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Polling interval while a node waits for its registry replica to catch up, or for site moves to finish before it
-/// holds further moves.
+/// Polling interval while a node waits for its registry replica to catch up, or for running site moves to finish so
+/// that it can block new ones.
 pub const REGISTRY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which a node that forwards an MQTT device's connection to a leader checks whether that leader still
 /// leads the device's cell. The check matters only if the leader vanished silently; otherwise the connection ends by

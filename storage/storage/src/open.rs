@@ -233,7 +233,8 @@ fn check_format(
         return Err(OpenError::Older { path: path.clone(), found });
     }
     if found < FORMAT_VERSION {
-        // Later formats only add key families: create their tables, and leave the existing data unchanged.
+        // Upgrade an older file by creating the tables of the key families that were added since. Existing rows are not
+        // rewritten here.
         drop((format, read));
         make(database, file, None, make_tables).map_err(damaged)?;
     }

@@ -1,7 +1,7 @@
 //! Device keys, and the verification of tokens that are signed with them.
 //!
-//! A token is an HMAC, so the node needs the secret itself. It stores one master key and derives each device's key from
-//! it, as Azure's enrolment groups do.
+//! A token is an HMAC, so the node needs the device's key. That key is derived from the master key or a group key, as
+//! in Azure's enrolment groups, or was imported and is stored for the device.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Every mutating operation in the OpenAPI description gets an entry in the audit log.
+//! Every mutating operation in the OpenAPI description is audited, except those that carry devices' messages or a
+//! tunnel's data.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

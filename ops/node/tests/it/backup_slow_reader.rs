@@ -1,4 +1,5 @@
-//! A client may read a backup as slowly as it can upload it elsewhere.
+//! A backup's download may stall for longer than other responses, because the client may pause to upload a part to an
+//! object store.
 
 use std::time::Duration;
 

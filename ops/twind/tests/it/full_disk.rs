@@ -170,7 +170,7 @@ fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
     assert!(said["detail"].as_str().unwrap().contains(data_dir.to_str().unwrap()), "{said}");
     let (status, said) = get_at(addr, "/api/v1/twins/t").unwrap();
     assert!(status == 503 && said["retryAfterMs"].as_u64().is_some(), "{said}");
-    // Waits of several minutes are tested elsewhere, with a paused clock.
+    // The node counts as alive while its startup waits for disk space.
     assert_eq!(get_at(addr, "/healthz").unwrap().0, 200);
     disk.make_room();
     let node = starting.join().unwrap();

@@ -26,7 +26,8 @@ pub const FEATURE_NAME: &str = "ContentDelivery";
 pub enum DeliveryRequest {
     /// Answered by a [`SitePlan`].
     Wants(GatewayWants),
-    /// Asks for the index from this chunk on. Answered by a `Result` of [`IndexPage`] or [`Denial`].
+    /// Requests a page of the content's chunk index, starting at the given chunk number. Answered by a `Result` of
+    /// [`IndexPage`] or [`Denial`].
     Index(ContentClaim, u32),
     /// Asks for the bytes at an offset, with a length, within one chunk. Answered by a `Result` of `Bytes` or [`Denial`].
     Piece(ContentClaim, u64, u32),

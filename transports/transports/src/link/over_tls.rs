@@ -1,4 +1,4 @@
-//! TLS on a byte stream, with the checks that a QUIC connection has.
+//! TLS on a byte stream, with the same ALPN, certificate verification and channel binding as over QUIC.
 
 use std::io;
 use std::net::SocketAddr;

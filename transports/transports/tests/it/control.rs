@@ -34,7 +34,7 @@ pub(crate) fn held(last: u64) -> LatestAttachment {
     LatestAttachment { last: AttachmentNo::new(last), gateway }
 }
 
-/// The notice that a gateway gets of the attachment `held(last)`.
+/// The notice that another gateway now serves twin `index`, with the attachment number `last`.
 pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
     let LatestAttachment { last, gateway } = held(last);
     RoamedTwin { twin: twin(index), last, gateway: gateway.name }

@@ -1,8 +1,8 @@
-//! The availability of devices that have no gateway of their own, which the cluster declares.
+//! The availability of devices that connect directly over MQTT. The cluster sets it, because no gateway reports it.
 //!
-//! A directly connected device is `online` from its attach. The session declares the end of the connection, since only
-//! it knows whether the device sent DISCONNECT. A detach leaves the declaration unchanged, so a device whose node has
-//! failed can be recognised: it is `online` without a connection.
+//! An attach sets `online`. The MQTT session records the end of the connection, since only the session knows whether
+//! the device sent DISCONNECT. A detach leaves the state unchanged, so `online` without a connection means that the
+//! device's node has failed.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};

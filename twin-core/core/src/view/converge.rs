@@ -1,5 +1,5 @@
-//! Computes convergence directly on the stored sections. The members of both are in key order, so one parallel walk
-//! gives the same result as [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) does on the trees.
+//! Computes convergence directly on the encoded `desired` and `reported`. Both are sorted by key, so one parallel walk
+//! gives the same result as [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) gives on the decoded sections.
 
 use super::plain::value;
 use super::stored::{EnteredNode, StoredSection, key, skip};

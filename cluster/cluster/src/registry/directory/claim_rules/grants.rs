@@ -1,4 +1,5 @@
-//! The model's twin creation and claim requests, which follow the steps in `cell/claims.rs`.
+//! The part of the test model that creates twins and requests claims on their ids. It mirrors the steps in
+//! `cell/claims.rs`.
 
 use twin_core::numbers::Floor;
 

@@ -23,8 +23,8 @@ pub(super) struct Snapshot {
     pub(super) tags: Members,
     pub(super) desired: Members,
     pub(super) status_reason: String,
-    /// The desired properties that active rules hold. Sent separately between nodes, because earlier releases refuse
-    /// unknown fields.
+    /// The desired properties whose values an active rule currently sets. Sent separately between nodes, because
+    /// earlier releases refuse unknown fields.
     #[serde(skip)]
     pub(super) held: Vec<HeldValue>,
     /// The values that templates would give the twin if its device created it now.
