@@ -22,7 +22,7 @@ fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn items_go_to_their_cells_and_are_answered_in_their_order() {
+async fn batch_items_are_routed_to_their_cells_and_results_keep_request_order() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, clients) = three(folder.path()).await;
     let berlin = json!({"name": "berlin", "near": "n2"});

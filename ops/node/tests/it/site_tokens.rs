@@ -252,7 +252,7 @@ async fn site_token_streams_omit_other_sites_events_even_for_a_reused_twin_id() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn one_site_cannot_take_the_event_streams_of_the_others() {
+async fn event_stream_limit_is_per_site_and_does_not_block_other_sites() {
     let (world, admin, manager) = two_stores().await;
     let open: Vec<_> = (0..twin_node::limits::SITE_OBSERVERS_MAX).map(|_| manager.observe("events")).collect();
     let colleague = token_of(&admin, "kassel", "read");

@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn a_replacement_at_a_path_stores_exactly_the_given_value(before in object(2, false), at in path(), value in object(2, true)) {
+    fn replacement_at_a_path_stores_the_given_value_without_its_null_members(before in object(2, false), at in path(), value in object(2, true)) {
         let mut section = section::<Versioned>();
         section.apply(vec![Op::Replace { path: Path::root(), value: before }], WallTime::new(1)).unwrap();
         let was = section.clone();

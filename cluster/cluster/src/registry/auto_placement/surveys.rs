@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_first_survey_is_retried_a_few_times_before_the_interval() {
+    fn unanswered_first_latency_survey_is_retried_a_few_times_then_at_the_regular_interval() {
         let is_due = |asked, latest, age| {
             let new = SiteSurveys::new(None, Duration::ZERO);
             SiteSurveys { asked, latest, asked_at: Some(Duration::ZERO), ..new }.is_due(PlacementHistory::Pinned, age)

@@ -152,7 +152,7 @@ fn lost_node_is_replaced_only_if_allowed_and_safe() {
 }
 
 #[test]
-fn a_move_whose_target_fails_is_withdrawn_unless_the_target_votes() {
+fn replica_move_to_an_offline_node_is_cancelled_unless_that_node_is_already_a_voter() {
     for (voters, outlook) in [([2, 1, 3], ""), ([2, 1, 4], "; its cells are repaired if it stays away")] {
         let mut cluster = cluster(&[""; 4], &[[2, 1, 3]]);
         cluster.cells[1].row.voters.push(4);

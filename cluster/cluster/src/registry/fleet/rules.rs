@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn acceptance_without_replace_revokes_no_key_and_restores_no_removed_gateway() {
+    fn accepting_a_box_without_the_replace_flag_neither_revokes_a_key_nor_restores_a_removed_gateway() {
         let (bound, plain) = (|| Some(row(Some(OLD))), ("bs-1", None, false));
         assert_eq!(planned(plain, None, false, &[]), Ok(AcceptPlan::Reserve(None)));
         assert_eq!(planned(plain, bound(), true, &[NEW]), Ok(AcceptPlan::Unchanged));

@@ -173,7 +173,7 @@ const WITHOUT_PANEL: [&str; 8] = [
 ];
 
 #[test]
-fn check_rejects_unknown_metrics_and_labels() {
+fn promql_validator_rejects_unknown_metrics_and_labels() {
     let known = documented();
     let fails = |expression: &str| std::panic::catch_unwind(|| check("test", expression, &documented())).is_err();
     check("test", r#"sum by (route) (rate(twinmesh_http_requests_total{status=~"5.."}[5m]))"#, &known);
