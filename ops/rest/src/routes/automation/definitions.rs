@@ -17,7 +17,7 @@ use twin_people::SignIn;
 use utoipa::ToSchema;
 
 use super::description::{BehaviourInput, FilterInput, RuleInput, SeriesInput, SinkInput, TemplateInput};
-use super::people_description::{PolicyInput, RoleInput, SignInInput};
+use super::people_description::{ClaimValue, PolicyInput, RoleInput, SignInInput};
 use super::warnings::warnings;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
@@ -51,7 +51,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
         variants: each_kind,
-        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, PolicyInput, TemplateInput],
+        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, ClaimValue, PolicyInput, TemplateInput],
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
             description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",

@@ -20,7 +20,16 @@ pub(super) struct RoleInput {
     members: Option<Vec<String>>,
     /// For each claim of the identity provider, the values or patterns that make a person a member.
     #[schema(nullable = false, example = json!({"groups": ["store-{site}"]}))]
-    claims: Option<BTreeMap<String, Vec<String>>>,
+    claims: Option<BTreeMap<String, Vec<ClaimValue>>>,
+}
+
+/// A value or pattern of a claim. Numbers and booleans match by their text, and are stored as text.
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(super) enum ClaimValue {
+    Text(String),
+    Number(f64),
+    Boolean(bool),
 }
 
 /// The settings for how people sign in.
