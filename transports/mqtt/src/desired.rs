@@ -46,16 +46,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             TopicDialect::Plain => self.next_plain_change().await?,
         };
         let Some(DesiredNotification { topic, removals, payload, version }) = change else { return Ok(()) };
+        let mut are_removals_sent = true;
         if let Some(removals) = removals {
             // QoS 0 suffices: a device that acknowledges the next message on this connection has also received this
             // one.
-            self.wire.publish(QosPid::Level0, false, &topic, removals).await?;
+            are_removals_sent = self.wire.publish(QosPid::Level0, false, &topic, removals).await?;
         }
         let qos_pid = if qos == QoS::Level0 { QosPid::Level0 } else { QosPid::Level1(self.unconfirmed.add(version)) };
         self.known = version;
         let retain = is_first && self.login.dialect == TopicDialect::Plain;
         let bytes = payload.len();
-        if !self.wire.publish(qos_pid, retain, &topic, payload).await? {
+        let is_sent = self.wire.publish(qos_pid, retain, &topic, payload).await?;
+        if self.login.dialect == TopicDialect::Azure && !(is_sent && are_removals_sent) {
+            self.first_skipped_patch.get_or_insert(version);
+        }
+        if !is_sent {
             // The twin continues to show this version as undelivered.
             if qos != QoS::Level0 {
                 self.unconfirmed.take_back();
@@ -127,6 +132,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Records that the device has `desired` up to `version`. Does not wait for the commit: if the record is lost, the
     /// change is only sent again.
     async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
+        if self.first_skipped_patch.is_some_and(|skipped| skipped <= version) {
+            return Ok(());
+        }
         let updated = self.stored.after_delivery(self.login.dialect, self.delivered, version);
         let is_behind = updated != self.stored;
         if is_behind && self.login.dialect == TopicDialect::Plain {

@@ -50,6 +50,9 @@ pub(crate) struct DeviceSession<S, B> {
     pub(crate) delivered: Version,
     /// The version of `desired` that the device has, or will have once it has read everything.
     pub(crate) known: Version,
+    /// The version of the first Azure patch that exceeded the device's maximum packet size. Later patches are sent, but
+    /// do not count as delivered, because they do not contain the skipped change.
+    pub(crate) first_skipped_patch: Option<Version>,
     pub(crate) unconfirmed: UnackedPublishes,
     pub(crate) unacked_qos0: Option<UnackedDesiredChange>,
     /// Set while handling a SUBSCRIBE that asks not to be sent the current `desired`.
@@ -90,6 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             stored,
             delivered,
             known,
+            first_skipped_patch: None,
             unconfirmed: UnackedPublishes::default(),
             unacked_qos0: None,
             skips_current: false,

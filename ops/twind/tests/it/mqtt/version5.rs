@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
 use super::Node;
+use super::azure_by_hand::token;
 use super::client::{Client, Packet5};
 
 fn connect(key: &str) -> Connect {
@@ -108,6 +109,38 @@ fn retain_handling_and_maximum_packet_size_are_honoured() {
     assert_eq!(receive_publish(&mut client), (json!({ "price": 5 }), false), "what is too large for it is left out");
     assert_eq!(subscribe(&mut client, desired, RetainHandling::SendAtSubscribe), SubscribeReasonCode::GrantedQoS1);
     assert_eq!(receive_publish(&mut client), (json!({ "price": 5 }), true));
+}
+
+#[test]
+fn azure_patch_above_the_maximum_packet_size_is_resent_after_later_patches_were_acknowledged() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let key = node.register("lamp-7");
+    let resume = |max_packet_size| {
+        let mut connect = Connect::new("lamp-7".into(), 60);
+        connect.username = Some("hub/lamp-7/?api-version=2021-04-12".into());
+        connect.password = Some(token(&key, "hub%2Fdevices%2Flamp-7", 4_000_000_000).into());
+        connect.clean_start = false;
+        connect.properties.session_expiry_interval = Some(60);
+        connect.properties.max_packet_size = max_packet_size;
+        sign_in(&node, connect).0
+    };
+    node.desire("lamp-7", json!({ "price": 3 }));
+    let mut client = resume(Some(200));
+    subscribe(&mut client, "$iothub/twin/PATCH/properties/desired/#", RetainHandling::SendAtSubscribe);
+    assert_eq!(receive_publish(&mut client).0["price"], 3);
+    let text = "x".repeat(300);
+    node.desire("lamp-7", json!({ "text": text }));
+    node.desire("lamp-7", json!({ "price": 4 }));
+    assert_eq!(receive_publish(&mut client).0["price"], 4);
+    // The node handles packets in order, so this PUBACK shows that it has handled the device's.
+    assert_eq!(publish(&mut client, "devices/lamp-7/messages/events/", "{}").0, PubackReasonCode::Success);
+    let convergence = node.twin("lamp-7")["convergence"].take();
+    assert_eq!(convergence["/text"]["state"], "pending", "{convergence}");
+
+    let mut client = resume(None);
+    assert_eq!(receive_publish(&mut client).0["text"], text);
+    wait_for("delivery", || node.twin("lamp-7"), |twin| twin["convergence"]["/text"]["state"] == "delivered");
 }
 
 #[test]
