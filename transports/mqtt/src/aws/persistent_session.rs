@@ -90,6 +90,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         } else if let Some(session) = self.find().await? {
             let ends_at = session.ends_at;
             resumed = self.resume(session).await?;
+            if self.persistence.life.is_none() {
+                // With an expiry interval of 0, the session ends with this connection.
+                self.forget().await?;
+            }
             if let (Some(_), Some(life)) = (&resumed, self.persistence.life) {
                 let spare_ms = ends_at.get() - self.clock.wall().plus(life).get();
                 self.persistence.renew_at = Instant::now() + Duration::from_millis(spare_ms.max(0) as u64);

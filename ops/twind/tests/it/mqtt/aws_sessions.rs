@@ -153,6 +153,13 @@ fn mqtt_5_client_sets_its_session_expiry() {
     assert_eq!(client.read5(), None);
     assert_eq!(connect_app(false, None).0, (false, None), "it said so as it left");
     assert_eq!(connect_app(false, None).0, (false, None), "it did not ask for one");
+    assert_eq!(connect_app(false, Some(60)).0, (false, None));
+    assert_eq!(connect_app(false, Some(0)).0, (true, None));
+    assert_eq!(
+        connect_app(false, Some(60)).0,
+        (false, None),
+        "a session resumed with expiry 0 ends with its connection"
+    );
 }
 
 #[test]
