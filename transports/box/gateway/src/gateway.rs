@@ -234,7 +234,8 @@ impl Gateway {
         self.shared.core.lock().twin(twin)?.registration.refusal().cloned()
     }
 
-    /// Sets the handler for a method, for all devices. Each call is handled at most once.
+    /// Sets the handler for a method, for all devices. Each call is handled at most once. If the handler panics, the
+    /// caller gets status 500.
     pub fn on_method<F, Fut, A>(&self, name: &str, handler: F)
     where
         F: Fn(MethodCall) -> Fut + Send + Sync + 'static,

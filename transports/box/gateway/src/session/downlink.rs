@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use twin_core::rules::check_payload;
 use twin_transports::codec::{Frame, FrameReader};
 use twin_transports::frames::device::{Call, CallOutcome};
@@ -111,11 +112,10 @@ fn run(shared: &Arc<GatewayShared>, call: Call) {
 
 async fn handle(handler: &MethodHandler, call: MethodCall) -> Option<MethodAnswer> {
     let method = call.method.clone();
-    // A panic while starting the handler becomes a 500 response, and the gateway keeps running.
-    let Ok(future) = std::panic::catch_unwind(AssertUnwindSafe(|| handler(call))) else {
-        return Some(MethodAnswer::new(500, format!("the handler for method {method} panicked").as_str()));
-    };
-    Some(future?.await)
+    // A panic in the handler or its future becomes a 500 response, and the gateway keeps running.
+    let answer = AssertUnwindSafe(async { Some(handler(call)?.await) }).catch_unwind().await;
+    answer
+        .unwrap_or_else(|_| Some(MethodAnswer::new(500, format!("the handler for method {method} panicked").as_str())))
 }
 
 /// Converts a handler's response. A payload that the node would refuse becomes status 500 with the reason.

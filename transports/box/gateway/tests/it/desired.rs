@@ -84,6 +84,24 @@ async fn duplicate_method_call_is_answered_once() {
 }
 
 #[twin_sim_kernel::test]
+async fn method_handler_that_panics_after_an_await_answers_500() {
+    let node = Node::start(World::new(true));
+    let label = id("label-1");
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = node.gateway("g1", dir.path());
+    gateway.on_method::<_, _, MethodAnswer>("blink", |_| async {
+        tokio::task::yield_now().await;
+        panic!("planted in the handler");
+    });
+    gateway.attach(&label).unwrap();
+    until("attached", || gateway.status().attached == 1).await;
+    assert!(node.world.call("g1", 7, &label, "blink"));
+    until("an answer", || !node.world.call_results().is_empty()).await;
+    let expected = CallOutcome::Answered { status: 500, payload: "the handler for method blink panicked".into() };
+    assert_eq!(node.world.call_results()[0].outcome, expected);
+}
+
+#[twin_sim_kernel::test]
 async fn many_changes_are_received_and_acked_in_batches() {
     let node = Node::start(World::new(true));
     let labels: Vec<_> = (0..600).map(|number| id(&format!("label-{number}"))).collect();
