@@ -348,7 +348,10 @@ impl TwinField {
     }
 
     pub(crate) fn can_be_boolean(&self) -> bool {
-        matches!(self, Self::Section(_, SectionPart::Value(_)) | Self::SiteTag(_) | Self::IotEdge | Self::Missing)
+        matches!(
+            self,
+            Self::Section(_, SectionPart::Value(_)) | Self::SiteTag(_) | Self::IotEdge | Self::Held | Self::Missing
+        )
     }
 
     pub(crate) fn can_be_number(&self) -> bool {

@@ -102,6 +102,8 @@ fn hold_and_release(is_in_backup: bool, released: &str) {
     assert_eq!(node.request("POST", "twins/fridge/release", None).0, 204);
     agent.until_desired(released);
     assert_eq!(held()["items"], json!([{"deviceId": "box@store"}]));
+    let bare = node.request("POST", "query", Some(json!({"query": "SELECT deviceId FROM devices WHERE held"}))).1;
+    assert_eq!(bare["items"], held()["items"]);
 }
 
 #[test]
