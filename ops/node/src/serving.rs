@@ -85,6 +85,7 @@ pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(
         options.http = node.http_addr();
         options.quic = node.quic_addr();
         options.mqtt = node.mqtt_addr();
+        options.mqtt_https = node.mqtt_https_addr();
         let is_sealed = node.is_sealed();
         let failure = node.failure();
         tokio::select! {

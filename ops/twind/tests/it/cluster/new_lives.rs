@@ -1,5 +1,6 @@
 //! Tests nodes that restart with a rolled-back disk, a new address, or a missing membership file.
 
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -35,7 +36,7 @@ fn standby_with_rolled_back_disk_rejoins_and_votes_again() {
     three.members[at].stop();
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
-    three.start_again(at);
+    three.members[at].start_again_with(&three.token, &["--mqtt", "127.0.0.1:0", "--mqtt-https", "127.0.0.1:0"]);
     let began_anew = |log: &String| log.contains("discarding its data and replicating");
     wait_for("it begins anew", || three.members[at].log(), began_anew);
     let nodes = || three.any().request("GET", "nodes", None).1;
@@ -49,6 +50,10 @@ fn standby_with_rolled_back_disk_rejoins_and_votes_again() {
     three.members[(at + 1) % 3].kill();
     let (status, twin) = answer(three.members[at].process(), "GET", "twins/t", None);
     assert_eq!((status, &twin["properties"]["desired"]["v"]), (200, &json!(49)));
+    for listener in ["mqtt", "mqttHttps"] {
+        let announced = three.members[at].process().ready[listener].as_str().unwrap();
+        assert!(TcpStream::connect(announced).is_ok(), "{listener} keeps its announced port");
+    }
 }
 
 /// Whether the cluster has three nodes, and would survive the loss of any one.
