@@ -14,8 +14,12 @@ pub(crate) const READS: &str = "twin_node::reads";
 /// Makes `span` part of the trace that a W3C `traceparent` names. If the value is malformed, the span starts its own
 /// trace: a trace context is never a reason to refuse a request.
 pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
+    join(span, &context_of(traceparent));
+}
+
+fn context_of(traceparent: &str) -> Context {
     let carrier = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
-    join(span, &TraceContextPropagator::new().extract(&carrier));
+    TraceContextPropagator::new().extract(&carrier)
 }
 
 /// Makes `span` a child of the remote span in `parent`, if that is valid.
@@ -32,9 +36,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn malformed_traceparent_does_not_panic() {
-        for text in ["", "x", "00-zz-zz-01", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"] {
-            continue_trace(&tracing::Span::none(), text);
+    fn malformed_traceparent_names_no_parent() {
+        let has_parent = |text| context_of(text).span().span_context().is_valid();
+        assert!(has_parent("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"));
+        for text in ["", "x", "00-zz-zz-01"] {
+            assert!(!has_parent(text), "{text:?}");
         }
     }
 }

@@ -231,6 +231,23 @@ async fn standby_serves_node_local_routes_itself() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn forwarded_request_authenticates_its_connection_unless_the_route_is_public() {
+    let two = NodePair::start().await;
+    let client = two.client();
+    let code = two.client_of_active().send("POST", "console:invite", &[], None).expect(201).json()["code"].take();
+    // All requests share the standby's only connection, so the gauge is 0 or 1.
+    let connection = client.connect();
+    let send = |request: Request| request.keep_alive().send(&connection).unwrap();
+    let unauthenticated = || send(Request::new("GET /metrics")).metric::<u64>("twinmesh_http_strangers");
+    send(Request::new("POST /console/token").json(&json!({ "code": code }))).expect(201);
+    assert_eq!(unauthenticated(), 1);
+    send(client.request("GET", "twins")).expect(200);
+    assert_eq!(unauthenticated(), 0);
+    drop(connection);
+    two.stop().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn console_sign_in_works_through_a_standby() {
     let two = NodePair::start().await;
     let client = two.client();
