@@ -43,7 +43,8 @@ impl std::fmt::Debug for ForwardedDeviceHandler {
 }
 
 impl ForwardedDeviceHandler {
-    /// Serves a forwarded device until its connection ends, on the runtime of the server. Does not block.
+    /// Serves a forwarded device until its connection ends, on the runtime of the server. Does not block. Closes the
+    /// stream if the server is gone.
     pub fn serve(&self, stream: Box<dyn ByteStream>, client: TlsClient) {
         (self.0)(stream, client);
     }
@@ -113,7 +114,7 @@ impl MqttServer {
         tasks.spawn(admission::run(server.clone(), stop.clone()));
         tasks.spawn(aws::sweep(server.clone(), stop.clone()));
         tasks.spawn(kept_wills::run(server.clone(), stop.clone()));
-        let forwarded_handler = serve_forwarded(server.clone(), unauthenticated, stop.clone(), tasks.clone());
+        let forwarded_handler = serve_forwarded(&server, unauthenticated, stop.clone(), tasks.clone());
         let disconnect_all = Box::new(move || disconnect_all(server.clone()));
         Ok(Self { addr, https_addr, stop, tasks, forwarded_handler, disconnect_all })
     }
@@ -154,14 +155,17 @@ fn disconnect_all<B: SessionBackend>(server: Arc<MqttServerState<B>>) -> BoxedFu
 }
 
 fn serve_forwarded<B: SessionBackend>(
-    server: Arc<MqttServerState<B>>,
+    server: &Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
 ) -> ForwardedDeviceHandler {
     let runtime = Handle::current();
+    // Weak, because the backend stores this handler. A cycle would keep a stopped node's sockets open, so that it could
+    // not start again in the same process.
+    let server = Arc::downgrade(server);
     ForwardedDeviceHandler(Arc::new(move |stream, client| {
-        let server = server.clone();
+        let Some(server) = server.upgrade() else { return };
         let stop = stop.clone();
         let unauthenticated = unauthenticated.clone();
         let serve = async move {
