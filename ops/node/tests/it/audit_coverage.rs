@@ -15,7 +15,8 @@ use crate::world::World;
 /// audited.
 const READS: [&str; 7] =
     ["testConfig", "batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
-/// Operations that only a console token may use; `console.rs` checks their audit lines.
+/// Operations that refuse an admin token. Signing in only sets a cookie, and `console.rs` checks the audit line of a
+/// sign-out.
 const SESSIONS: [&str; 2] = ["signInToConsole", "signOutOfConsole"];
 /// Operations that carry a tunnel's bytes or devices' messages. That traffic is not audited; only the opening of a
 /// tunnel is.

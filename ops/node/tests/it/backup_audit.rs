@@ -1,5 +1,6 @@
 //! Tests backups of three cells that are taken while devices move and twins send messages between the cells. Each
-//! backup must have each device and each message exactly once.
+//! backup must have each device exactly once and every message. A restored backup may deliver no more duplicate
+//! messages than the cluster did without a restore.
 //!
 //! `TWINMESH_AUDIT_BACKUPS` sets the number of backups to take and restore.
 

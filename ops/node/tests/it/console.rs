@@ -9,7 +9,7 @@ use twin_testkit::blocking::wait_for;
 use crate::http::{Client, Response};
 use crate::world::World;
 
-/// Limit on the total size of the console's files, each gzipped separately.
+/// Limit on the total size of the console's page, script and style sheet, each gzipped separately.
 const BYTES_MAX: usize = 84_000;
 
 fn compressed_bytes(text: &str) -> usize {

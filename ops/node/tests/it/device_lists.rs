@@ -1,4 +1,4 @@
-//! Long lists of a site's devices are applied atomically.
+//! A long list of a site's devices is validated as a whole, so a refused list changes nothing.
 
 use std::ops::Range;
 use std::time::Duration;

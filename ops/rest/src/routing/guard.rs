@@ -44,7 +44,8 @@ pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>
 ///
 /// **Invariant:** a change that needs scope `operate` is synced to the audit log before it begins, and its outcome
 /// before the response. If the caller disconnects meanwhile, or the node is killed, the first line stays without an
-/// outcome, which correctly says that it is unknown.
+/// outcome, which correctly says that it is unknown. A request that continues an audited operation, such as a tunnel's
+/// I/O or a later step of a backup, gets no line of its own.
 pub(crate) async fn guard(
     route: &Route,
     caller: Caller,
@@ -79,7 +80,8 @@ pub(crate) async fn guard(
 
 /// Runs the handler, and ends a slow one, such as a waiting write or an upload, when its caller loses access.
 ///
-/// A change of scope `operate` and a sign-out always finish, since they may end their own caller's access.
+/// Routes of scope `operate`, and those about the caller's own token, such as a sign-out, always finish: they may end
+/// their own caller's access.
 async fn call_while_admitted(
     route: &Route,
     caller: &Caller,

@@ -1,5 +1,6 @@
-//! Limits the event streams and exports of site tokens. One limit covers all site tokens together, so that stores
-//! cannot lock out the back office. Another covers each site, so that one store cannot lock out other stores.
+//! Limits the event streams and exports of site tokens. A site token gets a stream only while less than a share of the
+//! node's streams is in use, by any caller, so that stores cannot lock out the back office. Another limit covers each
+//! site, so that one store cannot lock out other stores.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ impl Drop for SiteStreamPermit {
 /// Takes a stream permit for a site token's request. Returns `None` if the route is not a stream.
 ///
 /// # Errors
-/// 429: site tokens as a whole, or this holder, have used up their share.
+/// 429: the open streams of all callers together fill the site tokens' share, or this holder has reached its limit.
 pub(super) fn admit_stream(
     rest: &RestState,
     route: &Route,

@@ -53,7 +53,7 @@ fn reach<'a>(route: &Route, caller: &'a Caller) -> &'a SiteReach {
 /// request.
 ///
 /// # Errors
-/// 403 `outside-site`; 429 if limited callers have used up their share of streams.
+/// 403 `outside-site`; 429 if `admit_stream` refuses another stream.
 pub(crate) fn confine(
     rest: &RestState,
     route: &Route,

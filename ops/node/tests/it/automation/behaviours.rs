@@ -1,4 +1,4 @@
-//! Behaviours and their messages, with real runner processes.
+//! Behaviours and their messages, mostly with real runner processes.
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;

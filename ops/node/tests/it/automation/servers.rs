@@ -1,4 +1,4 @@
-//! Tests of each sink protocol against a real server.
+//! Tests of sinks against real servers: Alertmanager, InfluxDB, Mosquitto, NATS and ntfy.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Used {
     /// Metrics, and the labels that they are selected by.
     pub metrics: BTreeMap<String, BTreeSet<String>>,
-    /// Labels of `by (...)`.
+    /// Labels of `by (...)` and `on (...)`.
     pub grouped: BTreeSet<String>,
 }
 

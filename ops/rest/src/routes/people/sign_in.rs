@@ -52,8 +52,8 @@ fn flow_cookie(state: &str) -> String {
     FLOW_COOKIE.chars().chain(state.chars().filter(char::is_ascii_alphanumeric).take(12)).collect()
 }
 
-/// Returns the names of the oldest sign-in cookies, which exceed `FLOW_COOKIES_BYTES_MAX`. Browsers send the oldest
-/// cookie first.
+/// Returns the names of the oldest sign-in cookies, without which the others fit in `FLOW_COOKIES_BYTES_MAX`. Browsers
+/// send the oldest cookie first.
 fn surplus_cookies(request: &HttpRequest) -> impl Iterator<Item = String> {
     let mut bytes = 0;
     cookies(request.headers()).rev().filter_map(move |cookie| {

@@ -1,5 +1,5 @@
-//! Accepts other twin formats wherever a twin is written: this service's `GET` response, Azure IoT Hub twins, and AWS
-//! IoT shadows.
+//! Accepts other twin formats in a PUT or PATCH of a twin, a batch update and an import: this service's `GET` response,
+//! Azure IoT Hub twins, and AWS IoT shadows.
 //!
 //! Their members besides the id, the site, `tags` and `desired` are ignored, and are listed to the caller. That
 //! includes `reported`, which only the device may write. Only an import uses a device's credentials. A member that

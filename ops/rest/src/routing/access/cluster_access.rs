@@ -127,7 +127,7 @@ impl ClusterAccess {
     }
 }
 
-/// Twins and sites within the limit. Each method wraps the method of the same name of the cell, its sites or the query
+/// Twins and sites within the limit. Most methods wrap the method of the same name of the cell, its sites or the query
 /// engine.
 impl ClusterAccess {
     pub(crate) async fn call(

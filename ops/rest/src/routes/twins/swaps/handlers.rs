@@ -158,7 +158,7 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     json(StatusCode::OK, &api::DeviceMoved { moved: moved? })
 }
 
-/// Runs a swap while holding a transfer permit, so that no backup captures it half-way.
+/// Runs a swap while holding a transfer permit, so that a backup waits for it instead of capturing it half-way.
 ///
 /// If a twin is not found, waits for this node's replica of the registry to catch up, and runs the swap once more. The
 /// reads are routed by that replica, and may have raced with an earlier request's writes.
