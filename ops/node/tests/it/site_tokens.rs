@@ -53,8 +53,9 @@ fn text(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }
 
-/// The operations that accept a site token, besides those on a twin's sections. The test requires all others to refuse
-/// site tokens, so a new operation must do so until it is confined to the token's site and listed here.
+/// The operations that accept a site token, besides those on a twin's sections, `postMessages`, and the console's
+/// sign-in and sign-out. The test requires all others to refuse site tokens, so a new operation must do so until it is
+/// confined to the token's site and listed here.
 const LIMITED: [&str; 50] = [
     "getVocabulary",
     "describeAlarm",

@@ -1,4 +1,5 @@
-//! Replacing and moving devices. The unit tests of `resources::swaps` interrupt both at every step.
+//! Replacing and moving devices. The unit tests of `routes::twins::swaps` in `twin-rest` interrupt both
+//! at every step.
 
 use serde_json::{Value, json};
 

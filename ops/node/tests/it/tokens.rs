@@ -350,7 +350,7 @@ async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
         if !path.starts_with("/api/") {
             continue;
         }
-        // The ids name no existing site or twin, so an authorized request changes nothing.
+        // The ids name no existing site or twin, so an authorized request changes no site or twin.
         let real =
             path.replace("{id}", "nowhere").replace("{person}", "x").replace("{name}", "x").replace("{pointer}", "x");
         for method in ["get", "put", "post", "patch", "delete"] {

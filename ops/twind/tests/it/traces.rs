@@ -31,7 +31,7 @@ fn request_continues_callers_trace_and_shutdown_exports_it() {
     assert!(holds(b"/api/v1/twins/{id}"), "the route of the span");
 }
 
-/// Reads get no span unless traces are exported, since nothing else would use it.
+/// By default, a read without `traceparent` gets a span only if traces are exported, since nothing else would use it.
 #[test]
 fn read_without_traceparent_gets_a_span_when_traces_are_exported() {
     let Collector { url, exports, .. } = Collector::start();

@@ -19,7 +19,7 @@ use crate::simulator::built;
 /// Longer than elections take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Waits for a process to exit with an error by itself, and returns its output.
+/// Waits for a process to exit with an error by itself, and returns its stderr.
 pub fn wait_for_failure(mut process: Child) -> String {
     let begun = Instant::now();
     while process.try_wait().unwrap().is_none() {

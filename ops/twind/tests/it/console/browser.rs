@@ -1,7 +1,7 @@
 //! A headless Chromium, driven through WebDriver by typing and reading, as a person would use it.
 //!
-//! Links and buttons are activated with Enter, not with a click: if the layout shifts, a click misses them without any
-//! error.
+//! Except in `tap`, links and buttons are activated with Enter, not with a click: if the layout shifts, a click misses
+//! them without any error.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -116,7 +116,7 @@ impl Browser {
         wait_for(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
     }
 
-    /// Taps an element, without scrolling. It must be in view, uncovered, and 44 px high.
+    /// Taps an element, without scrolling. It must be in view, uncovered, and at least 44 px high.
     pub fn tap(&self, selector: &str) {
         let centre = format!(
             "const element = document.querySelector({}), box = element?.getBoundingClientRect();

@@ -84,7 +84,7 @@ fn device_may_use_only_the_topics_and_qos_of_iot_hub() {
         (0x32, foreign.clone(), "may not publish to"),
         (0x34, foreign, "QoS 2"),
     ] {
-        // Use a new node for each case, because the audit log merges a minute's refusals into one entry.
+        // Use a new node for each case, so that its audit log has no refusal from an earlier case.
         let dir = tempfile::tempdir().unwrap();
         let (node, certificate) = node(&dir);
         let mut lamp = connect_device(&node, &certificate);

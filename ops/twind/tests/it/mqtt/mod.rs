@@ -132,7 +132,7 @@ impl Node {
         assert_eq!(status, 200, "{body}");
     }
 
-    /// Waits until the security audit log contains this text. Requests do not wait for their audit entries to be
+    /// Waits until the security audit log contains this text. Responses do not wait for security entries to be
     /// written.
     pub fn wait_for_audit(&self, what: &str) {
         let read = || self.twind.request("GET", "audit?kind=security", None).1.to_string();

@@ -69,7 +69,7 @@ fn forbidden_topics_and_qos_2_are_audited() {
         (0x30, [&*other, b"{}"].concat(), "may not publish to"),
         (0x34, [&*own, &[0, 1], b"{}"].concat(), "QoS 2"),
     ] {
-        // Use a new node for each case, because the audit log merges a minute's refusals into one entry.
+        // Use a new node for each case, so that its audit log has no refusal from an earlier case.
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path());
         let key = node.register("lamp-7");

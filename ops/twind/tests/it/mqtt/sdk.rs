@@ -135,7 +135,7 @@ impl Device {
         Self { input: process.stdin.take().unwrap(), process, lines, heard: Vec::new() }
     }
 
-    /// Runs an SDK call and returns its result, or the name of its exception.
+    /// Runs an SDK call and returns its result, or the name or message of its exception.
     pub fn try_do(&mut self, command: Value) -> Result<Value, String> {
         writeln!(self.input, "{command}").unwrap();
         loop {

@@ -133,7 +133,7 @@ fn azure_patch_above_the_maximum_packet_size_is_resent_after_later_patches_were_
     node.desire("lamp-7", json!({ "text": text }));
     node.desire("lamp-7", json!({ "price": 4 }));
     assert_eq!(receive_publish(&mut client).0["price"], 4);
-    // The node handles packets in order, so this PUBACK shows that it has handled the device's.
+    // The node handles packets in order, so this PUBACK shows that it has handled the device's acknowledgements.
     assert_eq!(publish(&mut client, "devices/lamp-7/messages/events/", "{}").0, PubackReasonCode::Success);
     let convergence = node.twin("lamp-7")["convergence"].take();
     assert_eq!(convergence["/text"]["state"], "pending", "{convergence}");
