@@ -12,8 +12,8 @@
 //! **How much.** The total is the cost of the answered batches plus a window. The window is a share of the node's
 //! budget for commands in flight. It shrinks with the number of sessions down to a floor, and lies between a few
 //! messages and the most that a gateway can use. Windows also shrink as the node fills. A full node allows only an
-//! occasional probe ([`PROBE_AFTER`](crate::limits::CREDIT_PROBE_AFTER)), so that no stream stalls forever. Alarms have
-//! their own windows, taken from their reserved share, and these do not shrink as the node fills.
+//! occasional probe (`CREDIT_PROBE_AFTER`), so that no stream stalls forever. Alarms have their own windows, taken from
+//! their reserved share, and these do not shrink as the node fills.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ pub const fn cost(frame_bytes: usize, messages: usize) -> u64 {
 pub struct NodeLoad {
     /// Budget for commands in flight, in bytes.
     pub budget_bytes: u64,
-    /// Fill of the node's fullest budget, in thousandths. From 1000 on, every command is refused.
+    /// Fill of the node's fullest budget, in thousandths. From 1000 on, writes are refused, except those that use the
+    /// alarms' reserve.
     pub fill_permille: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The protocol between gateways and nodes: MessagePack frames over QUIC.
+//! The protocol between gateways and nodes: MessagePack frames over QUIC, or over TLS on a byte stream.
 //!
 //! - [`frames`] defines the messages, and [`codec`] encodes them on a stream.
 //! - [`intern`] replaces twin ids and paths with small integers.

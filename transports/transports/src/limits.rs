@@ -111,7 +111,7 @@ pub const EVENTS_FULL_PERMILLE: u64 = 750;
 pub const CREDIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a starved stream may send one batch although the node is full. The batch may get `busy`.
 pub const CREDIT_PROBE_AFTER: Duration = Duration::from_secs(1);
-/// How long a handshake may take, from the connection to the welcome.
+/// How long each of a connection's two handshakes may take: TLS's, and then the session's up to the welcome.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The heartbeat interval that the node asks for.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -236,8 +236,8 @@ pub const FIRST_PACKETS_REFUND: u64 = 16;
 /// Connection attempts that may wait to be accepted. QUIC itself refuses further ones.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 
-/// Unauthenticated connections per node: about one second's handshakes. Each costs about 40 KB, for at most
-/// [`HANDSHAKE_TIMEOUT`].
+/// Unauthenticated connections per node: about one second's handshakes. Each costs about 40 KB, for up to
+/// about twice [`HANDSHAKE_TIMEOUT`].
 pub const UNAUTHENTICATED_MAX: usize = 1024;
 /// Most unauthenticated connections from a source address that has no sessions. Each session of the source allows one
 /// more, up to three quarters of the node's limit.
@@ -282,7 +282,7 @@ pub const DESIRED_IN_FLIGHT_MAX: usize = 64;
 pub const DESIRED_ITEMS_MAX: usize = 256;
 /// Most bytes of encoded deltas that wait to be written to a session. Beyond this, a changed twin is only marked, and
 /// its delta is fetched later. A busy gateway reads this much in a few milliseconds, and ten thousand gateways that
-/// read nothing hold at most 320 MB.
+/// read nothing hold about 320 MB of small deltas.
 pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
 /// Largest delta: a whole section of 32 KiB as MessagePack, or as operations with long paths. A change whose operations
 /// are larger is fetched instead, since a snapshot may be smaller.

@@ -10,7 +10,7 @@ use twin_cluster_harness::nodes::{Member, PATIENCE};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-/// Larger than any limit on the data in flight between two nodes.
+/// Larger than the window of any stream between two nodes, and than that of a whole Raft connection.
 const ANSWER_BYTES: usize = 48 * 1024 * 1024;
 const SLOW: usize = 8;
 

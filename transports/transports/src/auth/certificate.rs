@@ -103,7 +103,7 @@ pub enum CertificateError {
     /// The PEM text contains a private key, which must never leave the gateway.
     #[error("the PEM text contains a private key: keep the key on the gateway and send only the certificate")]
     PrivateKey,
-    /// Not an X.509 version 3 certificate that this node can read.
+    /// Not an X.509 certificate that this node can read.
     #[error("not a usable X.509 version 3 certificate: {message}")]
     Unreadable {
         /// The reason why the certificate cannot be read.

@@ -71,7 +71,8 @@ record! {
         /// How many neighbours can reach the claiming gateway. (A gateway of an earlier release instead counts the
         /// neighbours that it can reach.)
         pub reached_by: u32,
-        /// The current holder does not respond to the claiming gateway on the LAN.
+        /// The current holder does not respond to the claiming gateway on the LAN, or says that it has no link to the
+        /// node.
         pub silent: bool,
     }
 }

@@ -79,11 +79,11 @@ pub struct SessionGrant {
     pub enrolment_open: bool,
 }
 
-/// A numbered message on its way to its twin.
+/// One command of a batch, on its way to its twin.
 pub struct SubmittedMessage {
     /// The twin that the command is for.
     pub twin: TwinId,
-    /// A [`TwinCommand::State`] or [`TwinCommand::Event`].
+    /// The command, such as a gateway's numbered message or a read.
     pub command: TwinCommand,
     /// The command's weight for admission, in bytes.
     pub bytes: usize,

@@ -1,8 +1,9 @@
 //! The queue of `desired` deltas for a gateway. Deltas are encoded once, gathered into frames, and taken by the
 //! session's writer.
 //!
-//! **Bound.** The queue holds at most [`DELTAS_WAITING_BYTES`], plus the results of the fetches in flight. While it is
-//! full, a change is only noted, and is fetched once there is space (see [`super::downlink`]).
+//! **Bound.** The queue holds at most [`DELTAS_WAITING_BYTES`], plus the delta that crosses that limit and the results
+//! of the fetches in flight. While it is full, a change is only noted, and is fetched once there is space (see
+//! [`super::downlink`]).
 
 use std::collections::VecDeque;
 

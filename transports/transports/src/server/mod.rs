@@ -1,10 +1,11 @@
 //! The node's side: accepts connections, authenticates gateways and runs their sessions over a [`SessionBackend`].
 //!
-//! [`ServerOptions`] -> [`GatewayServer`] -> [`ServerHandle`]. A connection has [`crate::limits::HANDSHAKE_TIMEOUT`] to
-//! become a session. Until its proof is verified, it may only send frames of up to 4 KiB on one stream. A session is a
-//! handful of tasks: the control stream's reader and writer, one task per further stream, the heartbeats, and the
-//! fetching of desired changes. The tasks share one shutdown signal, which keeps the first reason given. Every refusal
-//! has a code, is sent to the gateway, and is counted. A standby serves no gateways ([`ServerHandle::serve_gateways`]).
+//! [`ServerOptions`] -> [`GatewayServer`] -> [`ServerHandle`]. After its TLS handshake, a connection has
+//! [`crate::limits::HANDSHAKE_TIMEOUT`] to become a session. Until its proof is verified, it may only send frames of up
+//! to 4 KiB on one stream. A session is a handful of tasks: the control stream's reader and writer, one task per
+//! further stream, the heartbeats, and the fetching of desired changes. The tasks share one shutdown signal, which
+//! keeps the first reason given. Every refusal after the TLS handshake has a code, is sent to the gateway, and is
+//! counted. A standby serves no gateways ([`ServerHandle::serve_gateways`]).
 
 mod accept;
 mod attached;

@@ -30,7 +30,7 @@ pub struct ServerOptions {
     pub unauthenticated_max: usize,
     /// The limit of connections; beyond it, new ones are refused.
     pub connections_max: usize,
-    /// How long a handshake may take.
+    /// How long the TLS handshake may take, and then again the session's handshake.
     pub handshake_timeout: Duration,
     /// The heartbeat interval that gateways are asked for.
     pub heartbeat_interval: Duration,

@@ -131,7 +131,7 @@ impl AnswerSink for ViewAnswerSink {
         let mut open = self.open.lock();
         let Some(open) = open.as_mut() else { return };
         let result = match result {
-            // The first view is always accepted, so that every retry makes progress.
+            // The first view is exempt from `READ_BYTES_MAX`, so that a retry makes progress.
             Ok(CommandAnswer::View { view, .. })
                 if open.bytes == 0 || open.bytes + view.packed().len() <= READ_BYTES_MAX =>
             {

@@ -158,7 +158,8 @@ pub(super) async fn send_refusal(mut writer: FrameWriter<SendStream>, refusal: &
     let _read_or_slow = tokio::time::timeout(FAREWELL_TIMEOUT, say).await;
 }
 
-/// Accepts the streams that the gateway opens. The link bounds their number ([`crate::limits::STREAMS_MAX`]).
+/// Accepts the streams that the gateway opens. The link bounds their number ([`crate::limits::STREAMS_MAX`], plus one
+/// for each gateway that it may relay).
 async fn accept_streams<B: SessionBackend>(session: Arc<ServerSession<B>>, link: Link) {
     let mut streams = JoinSet::new();
     loop {

@@ -24,7 +24,7 @@ pub(super) fn clipped(mut refusal: Refusal) -> Refusal {
         | Refusal::Busy { what: text, .. }
         | Refusal::Unavailable { message: text, .. }
         | Refusal::Invalid { message: text } => clip(text),
-        // The other refusals hold only numbers and names, which are short.
+        // The other refusals hold only numbers, names and short texts.
         _ => {}
     }
     refusal.without_foreign_site()
