@@ -26,8 +26,8 @@ pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A leader stops serving after this long without a response from a quorum. Longer than a lease, after which another
 /// node may lead.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_millis(1200);
-/// Interval between checks of whether openraft's core is blocked on the disk. Short enough, since ticks take a hundred
-/// such intervals to fill the core's notification queue.
+/// Interval between checks of whether openraft's core is blocked on the disk. Short enough, since ticks take at least
+/// forty such intervals to fill the core's notification queue.
 pub const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay suggested to callers after a leader change.
 pub const RETRY_UNAVAILABLE_MS: u64 = 200;

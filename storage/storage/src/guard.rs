@@ -60,7 +60,7 @@ pub(crate) fn panic_to_error(panic: &(dyn Any + Send)) -> redb::StorageError {
 /// redb reads and writes once more when it closes a file. On a corrupt page it may panic again while unwinding, which
 /// aborts the process.
 ///
-/// **Invariant:** `log.redb` is not accessed while it is closed. Everything in it was written by explicit commits, at
+/// **Invariant:** closing `log.redb` neither reads nor writes it. Everything in it was written by explicit commits, at
 /// startup and shutdown. The next start finds the file as after a crash, and recovers it in about a millisecond.
 #[derive(Debug)]
 pub(crate) struct OpenDatabase {

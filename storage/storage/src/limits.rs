@@ -7,7 +7,7 @@ use std::time::Duration;
 pub const ENTRY_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that a row costs in an entry besides key and value: family, array and length markers.
 pub const ENTRY_ROW_OVERHEAD_BYTES: u64 = 16;
-/// Longest row key. The longest we build is a site (64), a NUL and a twin id (128).
+/// Longest row key. The longest we build hold a site (64), a NUL, a twin id (128), and a short prefix and numbers.
 pub const KEY_BYTES_MAX: usize = 256;
 
 /// Bytes of recent entries that each group caches in memory after they are durable. Applying entries and replicating to
@@ -16,8 +16,8 @@ pub const LOG_TAIL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Bytes after which a read of entries stops, when openraft allows a partial result (replication) and for the buffer of
 /// an entry stream. Entries on disk and in memory count together.
 pub const LOG_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most bytes that one log round (group commit) writes. Bounds the latency of its last callback, to about 30 ms as
-/// measured.
+/// Bytes of entries at which a log round (group commit) takes no further command. Bounds the latency of its last
+/// callback, to about 30 ms as measured.
 pub const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Bytes of entries from which a log round (group commit) counts as busy, since it serves several writers: a single
 /// report has about 500 bytes. See [`LOG_ROUND_GAP`].
@@ -71,7 +71,7 @@ pub const CHECKPOINT_LOG_BYTES_PER_ROW: u64 = 2 * 1024;
 pub const STATE_PAGE_BYTES: u64 = 4096;
 /// Minimum bytes of pages in one part of a checkpoint, however small the cache is.
 pub const CHECKPOINT_PART_BYTES_MIN: u64 = 128 * 1024;
-/// Default page cache of `state.redb`.
+/// Default memory for pages of `state.redb`: its cache, and the pages that a checkpoint is writing.
 pub const CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// Default budget of rows that are applied and not yet in a checkpoint (active and frozen together).
 pub const DIRTY_BYTES_MAX: u64 = 128 * 1024 * 1024;
@@ -102,8 +102,8 @@ pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
 /// Alarms get 1/N of the budgets for dirty rows and for the log as extra headroom. Commands may overshoot a budget when
 /// their rows are larger than the size that was admitted, and alarms must fit above that too.
 pub const ALARM_HEADROOM_PART: u64 = 4;
-/// Free disk space below which no write is admitted. The writes admitted earlier (64 MiB at most) still fit into the
-/// log. A checkpoint may need more, and then waits.
+/// Free disk space below which only alarms are admitted. The writes admitted earlier (64 MiB at most) still fit into
+/// the log. A checkpoint may need more, and then waits.
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// Initial disk space of a node's files, besides the log's slots: two redb files of about 1 MiB, and room to rewrite them.
 pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;

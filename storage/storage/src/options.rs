@@ -27,7 +27,7 @@ pub struct StorageOptions {
     pub dirty_bytes_max: u64,
     /// Budget of log that is not purged. A small disk lowers it at the start.
     pub log_bytes_max: u64,
-    /// While the disk has less than this left, nothing is admitted, see [`crate::Backpressure::Disk`].
+    /// While the disk has less than this left, only alarms are admitted, see [`crate::Backpressure::Disk`].
     pub disk_reserve_bytes: u64,
     /// The key for encryption at rest, and whether to use it. Encryption can be enabled only when a directory is
     /// created, and such a directory cannot be opened without the key.
@@ -40,7 +40,7 @@ impl StorageOptions {
         Self::on_disk(Arc::new(DirectoryDisk::new(directory)))
     }
 
-    /// Disk space that a first start needs: its files, plus the reserve below which no write is admitted.
+    /// Disk space that a first start needs: its files, plus the reserve below which only alarms are admitted.
     pub fn first_start_bytes(&self) -> u64 {
         // Two slots: the current one and the spare.
         self.disk_reserve_bytes + 2 * self.log_slot_bytes + FIRST_FILES_BYTES

@@ -1,6 +1,6 @@
 //! Tracks free disk space, and handles a full disk.
 //!
-//! There are two lines of defence. First, no new write is admitted while less than a reserve is free, and the writes
+//! There are two lines of defence. First, only alarms are admitted while less than a reserve is free, and the writes
 //! admitted earlier still fit. If that is not enough (other programs fill disks too), the write blocks below redb until
 //! there is space. The error must not be passed up: redb treats an I/O error as fatal for the file, and openraft treats
 //! a log error as fatal for the group. Reads continue while a write is blocked. Both measures end automatically once

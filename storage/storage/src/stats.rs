@@ -94,7 +94,7 @@ pub struct StorageStats {
     pub round_latency: LatencyHistogram,
     /// The part of a round's time that its last write and the sync took.
     pub commit_latency: LatencyHistogram,
-    /// Durable commits of `state.redb`.
+    /// Checkpoints written to `state.redb`.
     pub checkpoints: StatCounter,
     /// Rows that checkpoints wrote.
     pub checkpoint_rows: StatCounter,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// Measures durations for [`crate::StorageStats`] and for pacing disk work (`pace.rs`, `log/rounds.rs`). No stored data
-/// or response depends on it, so the clock is not injected.
+/// depends on it, so the clock is not injected.
 #[derive(Debug)]
 pub(crate) struct Stopwatch(Instant);
 

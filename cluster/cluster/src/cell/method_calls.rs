@@ -97,7 +97,7 @@ impl CellHandle {
     /// call that reached no device is not remembered.
     ///
     /// The call continues if its caller is cancelled, since a repeat will ask for the answer. The answer is committed
-    /// before it is returned, so every repeat gets the same one.
+    /// before it is returned, so every repeat gets the same one, or an unknown outcome if that commit failed.
     #[boxed_future]
     pub async fn call_method_once(
         &self,

@@ -1,9 +1,10 @@
 //! The chain rule, the proposer's side.
 //!
 //! Every entry of a term carries (term, n), and the state machine applies it only if `n` is the next number. So when
-//! one entry of a term is refused or its outcome is unknown, no entry proposed after it can take effect: their commands
-//! were computed on top of changes that may not exist. The chain is then *poisoned*: all entries in flight are
-//! abandoned, the grains are discarded, and a barrier entry, which alone may skip numbers, starts a new chain.
+//! one entry of a term is not applied, no entry proposed after it can take effect: their commands were computed on top
+//! of changes that do not exist. When an entry is refused or its outcome is unknown, the chain is *poisoned*: all
+//! entries in flight are abandoned, the grains are discarded, and a barrier entry, which alone may skip numbers, starts
+//! a new chain.
 
 use twin_storage::ChainLink;
 

@@ -8,7 +8,8 @@
 //!   ([`super::chain`]).
 //! - `done(Ok)` is called only after the entry is applied, in the same order.
 //! - A change from an older [`LeaderEpoch`] is never proposed: it was computed on state that has been discarded.
-//! - A read is answered only after a ReadIndex round has confirmed this node's leadership (`super::reads`).
+//! - A read is answered only after a ReadIndex round has confirmed this node's leadership, unless it is the sole voter
+//!   (`super::reads`).
 //! - Every caller gets a response: dropping a request drops its `done`, which responds "unavailable".
 //! - A full disk stalls the chain but does not break it: the entries keep their place in the log, and are applied once
 //!   there is space. Callers learn within [`DISK_FULL_ANSWER_AFTER`] that the outcome is unknown, and grains keep

@@ -2,7 +2,7 @@
 //!
 //! The core itself waits for a vote to become durable, and reads no notifications meanwhile. Ticks keep filling its
 //! notification queue, to which the core then sends the vote's completion. If that queue were full by then (1,024
-//! ticks, about 100 s), the core would deadlock.
+//! ticks: about 40 s, or 100 s without peers), the core would deadlock.
 
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;

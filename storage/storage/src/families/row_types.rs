@@ -48,7 +48,8 @@ pub enum RowOwner {
     Cell,
     /// The whole cluster. Only the first cell's row counts.
     Registry,
-    /// The placement of cells, sites and ids. Moves, backups and recoveries rebuild these rows rather than copy them.
+    /// The placement of cells, sites and ids. Moves, and the backups and recoveries of a cluster with several cells,
+    /// rebuild these rows rather than copy them.
     Placement,
 }
 

@@ -3,7 +3,8 @@
 //! All writes of all groups go through one FIFO to that thread, because safety depends on their order: a vote must
 //! precede the entries of its term, and a truncation must precede the replacement entries. A round takes all queued
 //! commands, appends them to the [`journal`], and syncs once for all cells of the node. Only appends, votes,
-//! truncations and drops force a round; committed ids and purges are added to the next one.
+//! truncations and drops force a round; committed ids and purges are added to the next one, or get a round of their
+//! own when the log is idle.
 
 mod ahead;
 mod command;

@@ -37,7 +37,8 @@ pub(crate) struct StateShared {
     pub(crate) prefixes: Mutex<GroupKeyPrefixes>,
     /// The change trackers of running backups. Lock order: this lock comes before a group's lock and that of `base`.
     pub(crate) backup: Mutex<BackupTrackers>,
-    /// The file as of the last checkpoint. Read it only under a group's lock, see [`GroupView`].
+    /// The file as of the last checkpoint. To combine it with a group's dirty rows, read it under that group's lock,
+    /// see [`GroupView`].
     pub(crate) base: RwLock<Arc<CheckpointView>>,
     pub(crate) budgets: Arc<StorageBudgets>,
     pub(crate) stats: Arc<StorageStats>,

@@ -124,7 +124,8 @@ impl GroupReader {
         }
     }
 
-    /// Reads the joined rows of these keys, in their order and from one snapshot. Keys without a row yield none. Blocks.
+    /// Reads the joined rows of these keys, in their order and from one snapshot. A key without rows yields an item
+    /// without values. Blocks.
     pub fn join_keys(&self, families: &[Family], keys: &[Bytes]) -> Result<Vec<SameKeyRows>, ReadError> {
         let wanted: Vec<(Family, &Bytes)> =
             families.iter().flat_map(|family| keys.iter().map(|key| (*family, key))).collect();

@@ -61,7 +61,7 @@ impl StateMachine {
     /// The group as of the last durable checkpoint. Cheap: rows are read when the snapshot is sent.
     fn durable_snapshot(&self) -> io::Result<Option<Snapshot>> {
         let (base, prefix) = {
-            // Under the group's lock, like every use of the base.
+            // Under the group's lock, so that the key prefix matches the base.
             let view = self.group.view.read();
             (Arc::clone(&self.shared.base.read()), view.prefix)
         };

@@ -40,7 +40,8 @@ impl GroupReader {
 }
 
 impl KeyWatch {
-    /// Takes the keys that changed since the last call, in order. `None`: the watch is lost, and any row may have changed.
+    /// Takes the keys that changed since the last call, sorted. `None`: the watch is lost, and any row may have
+    /// changed.
     pub fn drain(&self) -> Option<Vec<Bytes>> {
         let keys = std::mem::take(&mut *self.0.keys.lock());
         let is_lost = Arc::strong_count(&self.0) == 1;

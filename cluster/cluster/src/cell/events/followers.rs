@@ -67,8 +67,8 @@ pub struct TwinFollower {
 }
 
 impl TwinFollower {
-    /// Resolves once the twin has changed since the previous call, or since following began. Several changes cause one
-    /// wake-up.
+    /// Resolves once the twin may have changed since the previous call, or since following began. Several changes cause
+    /// one wake-up.
     pub async fn changed(&mut self) {
         // This cannot fail: the sender stays in the table as long as the twin has a follower.
         let _ = self.woken.changed().await;

@@ -14,7 +14,7 @@ use twin_core::ids::{SiteId, TwinId};
 
 use crate::limits::{RESUMABLE_FOR, WANTED_REPORTS_NAMED_MAX};
 
-/// The twins whose reports an observer wants. Their other events reach every observer.
+/// The twins whose reports an observer wants. Events other than reports reach every observer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReportSelection {
     /// No twin.

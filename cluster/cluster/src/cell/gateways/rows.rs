@@ -30,7 +30,7 @@ record! {
         pub boot_nonce: [u8; 16],
         /// Replaced outboxes, newest last, so that an old disk is not mistaken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
-        /// The previous key, while it still works.
+        /// The previous key, which may have expired.
         pub ending: Option<ReplacedGatewayKey> = None,
         /// Whether the gateway was removed. The row stays until the site reaches its limit of gateway rows, because a
         /// new gateway with the same name may present the same outboxes.

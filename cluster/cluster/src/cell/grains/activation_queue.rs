@@ -4,8 +4,8 @@
 //! **Invariants**
 //! - Every queued grain is either taken by an activator or has its commands refused. The supervisor starts an activator
 //!   if there is none.
-//! - While the queue is not empty, its activator has a wake-up pending, or gets one when it starts. At most one wake-up
-//!   is pending, however many grains wait.
+//! - While the queue is not empty, its activator has a wake-up pending, or gets one when it starts or when the running
+//!   load ends. At most one wake-up is pending, however many grains wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! Activators: the actors that load twins and run the commands that could not run inline.
 //!
-//! A command whose twin is not loaded, or whose grain is locked, is queued with its grain ([`super::grains`]), and the
-//! grain's activator is woken. Twins are loaded in batches, since each load needs a blocking task. Twins that are
-//! requested during one load are read by the next, from one snapshot. The loading thread also runs their queued
-//! commands, as one batch of turns. So a thousand cold twins cost a few messages, tasks and commits, not a thousand.
+//! A command whose twin is neither loaded nor packed, or whose grain is locked, is queued with its grain
+//! ([`super::grains`]), and the grain's activator is woken. Twins are loaded in batches, since each load needs a
+//! blocking task. Twins that are requested during one load are read together by the next. The loading thread also runs
+//! their queued commands, as one batch of turns. So a thousand cold twins cost a few messages, tasks and commits, not a
+//! thousand.
 //!
 //! **Invariants**
 //! - A grain with queued commands is assigned to exactly one activator, always the same one, until its queue is empty.
