@@ -20,8 +20,8 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// this.
 pub const STARTUP_SERVER_DELAY: Duration = Duration::from_millis(300);
 
-/// Largest request body. The largest twin that a client may send, with `tags` and `desired` at their limits, has 40
-/// KiB; the rest allows for white space and escapes.
+/// Largest request body, except for batches, lists and contents. The largest twin that a client may send, with `tags`
+/// and `desired` at their limits, has 40 KiB; the rest allows for white space and escapes.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// A refused body is read and discarded up to this size, so that the client sees the response rather than a connection
 /// reset.
@@ -106,7 +106,7 @@ pub const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a request to another node on behalf of a client, who waits for the responses of all nodes. A client
 /// waits equally long for a slow disk.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest response to a request for another node's own data: twice a page of the audit log.
+/// Largest response to a request to another node on behalf of a client: twice a page of the audit log.
 pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
 /// Maximum concurrent observers (open event streams). Each holds a connection, a broadcast receiver and at most one
@@ -137,7 +137,7 @@ pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 pub const WAIT_SECONDS_MAX: u64 = 120;
 /// `Retry-After` when too many requests are already waiting for their devices.
 pub const WAIT_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Pause before a waiting request retries a read that the node refused as busy.
+/// Pause before a waiting request retries a read that was refused temporarily, as by a busy node.
 pub const WAIT_READ_RETRY: Duration = Duration::from_millis(100);
 
 /// Default number of twins on a page.
@@ -180,26 +180,26 @@ pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A request's admission weight in addition to its body: its queue slot and the response's framing.
 pub const REQUEST_BYTES: usize = 512;
-/// Approximate size of the chunks in which an observer is sent the events that it missed.
+/// Size at which a chunk of an event stream takes no further events from its cell.
 pub const EVENTS_CHUNK_BYTES: usize = 32 * 1024;
 /// Pause of an event stream after it has filtered out all available events, so that new ones accumulate: a few hundred
 /// at full load, while the backlog can hold thousands.
 pub const EVENTS_FILTERED_PAUSE: Duration = Duration::from_millis(1);
-/// Maximum events in one chunk of an event stream.
+/// Maximum live events in one chunk of a cell's event stream, and maximum missed events that are read at a time.
 pub const EVENTS_PER_CHUNK: usize = 64;
 
 /// How long a client may leave sent data unread before its connection is closed.
 pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum concurrent batches. Each holds one window of `BATCH_WINDOW_BYTES_MAX`; 16 windows are about as much as the
-/// core admits.
+/// core admits. Batches that this node splits among several cells have a separate limit of the same size.
 pub const BATCHES_MAX: usize = 16;
 /// `Retry-After` of a batch or export that is temporarily refused, as when too many are in progress.
 pub const BATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Longest line of a batch: the largest `tags` and `desired`, 40 KiB, with every character escaped.
 pub const BATCH_LINE_BYTES_MAX: usize = 256 * 1024;
 /// Maximum items of a batch that have been read but whose results have not been sent. A client can send this many
-/// before it must read.
+/// before it must read, if they fit `BATCH_WINDOW_BYTES_MAX`.
 pub const BATCH_WINDOW_ITEMS_MAX: usize = 4_096;
 /// Maximum bytes in a batch's window: its lines, plus [`BATCH_ITEM_BYTES`] for each.
 pub const BATCH_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -268,7 +268,7 @@ pub const AUDIT_SENDERS_MAX: usize = 16;
 /// proxy.
 pub const AUDIT_SOURCE_REASONS_MAX: usize = 32;
 /// Maximum reasons of all sources together that get their own line within an audit window, so that a flood cannot push
-/// much out of the log.
+/// much out of the log. A tracked source's first reason gets a line even beyond this limit.
 pub const AUDIT_REASONS_MAX: usize = 128;
 /// Maximum distinct targets that an aggregated line of security events lists beside its count.
 pub const AUDIT_TARGETS_MAX: usize = 8;
@@ -318,7 +318,8 @@ pub const GET_VIEW_BYTES_MAX: usize = 160 * 1024;
 pub const HALF_CLOSE_GRACE: Duration = Duration::from_secs(5);
 
 /// Maximum responses to queries and lists that are built concurrently, for each cell and for all cells together;
-/// further requests wait. Each takes up to 40 MiB. Scans of all twins have their own limit.
+/// further requests wait. Each takes up to 40 MiB. Stale reads and site tokens have separate slots, and scans of all
+/// twins have their own limit.
 pub const ANSWERS_BUILT_MAX: usize = 8;
 /// Maximum bytes of responses to queries and lists that clients have not read yet: eight of the largest.
 pub const ANSWERS_UNSENT_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -388,7 +389,8 @@ pub const TITLE_CHARS_MAX: usize = 100;
 /// Maximum sites per cell that a search by gateway title returns: more than the console's search field lists.
 pub const SITES_FOUND_MAX: usize = 20;
 
-/// How long a partial list of sites waits for a cell, so that the console and `doctor` answer within 5 s of a cell's failure.
+/// How long a partial list of sites or twins waits for a cell, so that the console and `doctor` answer within 5 s of a
+/// cell's failure.
 pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);
 
 /// Default for the longest time without readings that a report does not count as a gap. Many sensors report every 15

@@ -13,7 +13,7 @@
 //! - **security**: refused credentials, insufficient scopes, a credential in use twice, unknown devices, gateways that
 //!   distrust the node. The first event of each kind, source and reason is written at once. Repeats within a minute are
 //!   counted and written as one line, and sources beyond a limit share one line. So however hard an attacker tries,
-//!   overwriting the series takes half a day.
+//!   the series grows by at most about 200 lines a minute.
 //!
 //! `file` manages a series, `writer` is the single writing thread, `read` reads the log newest first, and `watch`
 //! aggregates security events.

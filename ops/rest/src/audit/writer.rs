@@ -25,7 +25,7 @@ use super::read::{AuditPage, AuditReader};
 use crate::bidi::escape_bidi_controls;
 use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITE_BATCH_MAX};
 
-/// A line was not written, and is lost.
+/// A line was not written. It is lost, except after a timeout, when it may still be written later.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
     /// Writing or syncing the file failed.

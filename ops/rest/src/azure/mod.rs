@@ -5,7 +5,7 @@
 //! the same handlers, guard and limits apply, and [`problem`] converts their errors to Azure's format. [`policy`]
 //! authenticates the caller.
 //!
-//! **Invariant:** only the routes of [`dispatch`] are reachable through this port.
+//! **Invariant:** only the routes declared in `routes` are reachable through this port.
 
 mod bulk;
 mod cells;

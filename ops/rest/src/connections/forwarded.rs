@@ -1,4 +1,4 @@
-//! Serves the streams that standbys open like the listener's connections, on the REST server's main thread, which has
+//! Serves HTTP on the streams that standbys open to this node. They run on the REST server's main thread, which has
 //! little else to do. Connections to the port that MQTT shares with Azure's API are served the same way.
 //!
 //! **Invariant:** everything that is recorded or limited by address (the audit log, the limit on unauthenticated

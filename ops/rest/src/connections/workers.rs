@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 pub struct HttpWorkers(Arc<Mutex<Vec<Handle>>>);
 
 impl HttpWorkers {
-    /// Registers the current thread. Each thread calls this when it starts.
+    /// Registers the current thread. Each thread calls this before it serves its first connection.
     pub(crate) fn enter(&self) {
         if let Ok(handle) = Handle::try_current() {
             self.0.lock().push(handle);

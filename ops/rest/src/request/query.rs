@@ -5,7 +5,7 @@ use actix_web::HttpRequest;
 use super::problem::HttpProblem;
 use super::segments::percent_decode;
 
-/// The parameters of a request, each at most once.
+/// The parameters of a request, each at most once unless it is repeatable.
 #[derive(Debug, Default)]
 pub(crate) struct QueryParameters(Vec<(String, String)>);
 

@@ -77,7 +77,8 @@ pub(crate) enum SiteTokens {
 /// A route's handling of the header `Idempotency-Key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Idempotency {
-    /// The route changes nothing, or the request's own id makes a retry safe.
+    /// The route changes nothing, or the request's own id makes a retry safe. Public routes and those of scope `report`
+    /// may also ignore the key.
     Ignored,
     /// The handler stores the key with its change. The text describes the key's effect in the OpenAPI description.
     Keyed(&'static str),

@@ -39,7 +39,8 @@ pub enum NotAcked {
     /// The node refused the message permanently, and it is now a dead letter.
     #[error("permanently refused: {0}")]
     Refused(Arc<Refusal>),
-    /// The outcome is no longer known, because too many later messages have been refused. Check the dead letters.
+    /// The outcome is no longer known, because too many later messages have been refused, or the gateway has forgotten
+    /// the device. Check the dead letters.
     #[error(
         "the outcome of this message is no longer retained, so it may have been acknowledged or refused; check the dead letters"
     )]

@@ -1,4 +1,4 @@
-//! The state that all parts of a gateway share, behind one lock, and the tasks to wake when it changes.
+//! The state that all parts of a gateway share, and the tasks to wake when it changes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! A stay is opened locally and numbers ("stamps") messages immediately. Only sending waits until the node has attached
 //! the stay. The protocol's rules, and where they are enforced:
 //!
-//! - A stay attaches once. On a conflict, a stay that was attached before is superseded
+//! - A stay never takes a device back. On a conflict, a stay that was attached before is superseded
 //!   ([`DeviceStays::attach_refused`]). So is a stay of an earlier boot, whose messages may be weeks old.
 //! - [`DeviceContention`] decides when to try to attach a device that another gateway serves.
 //! - Sequence numbers increase by one within a stay. A stay is never opened twice, because its boot number is durable

@@ -130,7 +130,8 @@ fn not_found() -> HttpProblem {
     HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", "the alarm has ended, or does not exist")
 }
 
-/// Returns the alarm that a link code grants access to. If the body has a `note`, acknowledges the alarm first.
+/// Returns the alarm that a link code grants access to. If the body has a non-empty `note`, acknowledges the alarm
+/// first.
 async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let page = Page::new(&request, &rest)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;

@@ -108,7 +108,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         self.answers.explain(why);
     }
 
-    /// Addresses that did not answer.
+    /// Addresses that did not respond, or whose connection failed.
     pub(crate) fn failed(&self) -> impl Iterator<Item = SocketAddr> {
         self.answers.failed()
     }

@@ -89,7 +89,7 @@ async fn old_gateways_late_report_is_superseded_after_roaming() {
     let (a, b) = (node.gateway("a", dir_a.path()), node.gateway("b", dir_b.path()));
     let label = id("label-1");
     within("a's ack", a.report(&label, &json!({"by": "a"})).await.unwrap().acked()).await.unwrap();
-    // Gateway a's queued report is not acked until b has taken the device over.
+    // The node refuses gateway a's next report as busy until b has taken the device over.
     let (held, stopped) = (label.clone(), Arc::new(AtomicBool::new(true)));
     let stop = Arc::clone(&stopped);
     node.world.refuse(move |twin, command| {

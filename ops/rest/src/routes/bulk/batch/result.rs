@@ -10,7 +10,8 @@ use super::job::{BatchItemRemarks, BatchOperation};
 use super::window::{FinishedLine, ResultSubject};
 use crate::request::problem::{HttpProblem, ItemProblem};
 
-/// A response line for an item that was refused; no part of the item was applied.
+/// A response line for an item that failed. No part of the item was applied, unless the status is 500 or above: the
+/// outcome may then be unknown.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct BatchRefused<'a> {
     /// The item's id, if it could be parsed.

@@ -5,7 +5,7 @@
 //! **Invariant:** the items of one twin take effect in order. A round starts only after the previous round is answered,
 //! and within a round no twin appears in two parts.
 //!
-//! **Invariant:** a part that a cell may have received is never retried. Items whose results were lost are refused as
+//! **Invariant:** a part that a cell may have started is never retried. Items whose results were lost are refused as
 //! `unavailable`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
