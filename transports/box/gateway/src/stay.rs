@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn attached_stay_is_reattached_only_in_a_new_session() {
+    fn attached_stay_is_reattached_after_a_disconnect() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));
