@@ -4,8 +4,8 @@
 //! devices, the node acts as a gateway named [`GATEWAY_NAME`], with its own session, outbox id and stays (`site.rs`).
 //! Sequence numbers, attachments, limits and events therefore work as for any other twin.
 //!
-//! **Invariant:** a PUBACK is sent only after its message is committed or permanently refused. Each device has one
-//! message in flight at a time, and there is no other queue.
+//! **Invariant:** the PUBACK of a message that writes to a twin is sent only after the message is committed or
+//! permanently refused. Each device has one message in flight at a time, and there is no other queue.
 //!
 //! **Invariant:** until a device has authenticated, no memory is reserved for the packet length that it declares.
 //! Unauthenticated connections are limited in number and duration (`unauthenticated.rs`).

@@ -15,7 +15,7 @@ pub const MESSAGE_PACKET_BYTES_MAX: usize = 272 * 1024;
 /// another such packet pauses until the budget has space for it.
 pub const LARGE_PACKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Largest oversized message that is read, discarded and refused, so that the device does not resend it. A larger one
-/// closes the connection.
+/// closes the connection, as does any oversized message under MQTT 5, whose clients know the limit.
 pub const SKIPPED_BYTES_MAX: usize = 1024 * 1024;
 /// Longest topic of an oversized message that is discarded.
 pub const SKIPPED_TOPIC_BYTES_MAX: usize = 4 * 1024;
@@ -79,14 +79,14 @@ pub const RETRY_FOR: Duration = Duration::from_secs(30);
 pub const REASON_CHARS_MAX: usize = 512;
 /// Allowed length of an imported key, the same as in Azure IoT Hub.
 pub const KEY_BYTES: RangeInclusive<usize> = 16..=64;
-/// Most topic filters in one SUBSCRIBE or UNSUBSCRIBE.
+/// Most topic filters in one SUBSCRIBE, or in one UNSUBSCRIBE of a device's session.
 pub const FILTERS_MAX: usize = 8;
 /// How long an AWS client's persistent session outlives its connection under MQTT 3, which cannot request an interval.
 /// AWS's default.
 pub const CLIENT_SESSION_LIFE: Duration = Duration::from_secs(3600);
 /// Longest session expiry interval that an AWS client may request with MQTT 5. AWS's limit.
 pub const CLIENT_SESSION_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Interval at which a connected AWS client's session is renewed. Each renewal adds this much to the expiry time, so
+/// Interval at which a connected AWS client's session is renewed. The stored expiry time has this much margin, so
 /// nothing needs to be written when the connection breaks.
 pub const CLIENT_SESSION_RENEW_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Interval at which expired sessions of AWS clients are deleted.
@@ -129,6 +129,6 @@ pub const LOGIN_CHECK_BATCH: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pause before an AWS client tries again to attach a thing, after it found that it is no thing's device. Meanwhile its
-/// certificate's registration may change, or the gateway that serves the thing may detach it.
+/// Pause before an AWS client tries again to attach a thing, after it found that it is no thing's device, or that a
+/// gateway serves the thing. Meanwhile its certificate's registration may change, or that gateway may detach the thing.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);

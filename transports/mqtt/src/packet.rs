@@ -26,7 +26,7 @@ pub(crate) struct ConnectPacket {
     pub(crate) client_id: Arc<str>,
     pub(crate) user: Option<Arc<str>>,
     pub(crate) password: Option<Bytes>,
-    /// The requested keep-alive; 0 disables it.
+    /// The requested keep-alive; 0 asks for none, and gets `KEEP_ALIVE_MAX`.
     pub(crate) keep_alive_seconds: u16,
     /// The client asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
@@ -85,7 +85,7 @@ pub(crate) struct ConnectionParameters {
     pub(crate) packet_bytes_max: usize,
     /// The most unacknowledged QoS 1 messages that the client accepts (Receive Maximum).
     pub(crate) receive_max: u16,
-    /// The requested keep-alive; 0 disables it.
+    /// The requested keep-alive, for the CONNACK of MQTT 5; 0 if none was requested, and always under MQTT 3.
     pub(crate) keep_alive_seconds: u16,
     /// Whether the client accepts reason strings in a PUBACK (Request Problem Information).
     pub(crate) wants_reasons: bool,

@@ -41,7 +41,7 @@ impl<'a> SasToken<'a> {
         Some(Self { sent, resource: url_decoded(sent)?, signature, ends, ends_at, policy })
     }
 
-    /// The resource that the token is for: `{host}` or `{host}/devices/{device}`.
+    /// The resource that the token is for: `{host}`, `{host}/devices/{device}` or `{scope}/registrations/{device}`.
     pub fn resource(&self) -> &str {
         &self.resource
     }

@@ -12,7 +12,7 @@ use crate::receipt::{Receipt, Receipts};
 /// Why a dead letter was not replayed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// The dead letter was not replayed and is still kept.
+    /// The dead letter was not replayed and, if it exists, is still kept.
     #[error(transparent)]
     NotReplayed(#[from] NotReplayed),
     /// The disk failed, so it is unknown whether the outbox holds the dead letter or the replayed message.
@@ -25,7 +25,7 @@ pub enum ReplayError {
 pub struct Replayed {
     /// Receipts of the replayed messages.
     pub receipts: Receipts,
-    /// Number of dead letters skipped because the device has sent newer messages.
+    /// Number of dead letters skipped because the device has, or may have, reported newer values.
     pub outdated: u64,
     /// Number of dead letters skipped because a replay cannot succeed or another gateway serves the device.
     pub useless: u64,

@@ -2,17 +2,17 @@
 //!
 //! [`Gateway::open`] opens a durable outbox and maintains a session with the node. Messages from devices
 //! ([`Gateway::report`], [`Gateway::event`]) are numbered, made durable and sent, and leave the outbox only after the
-//! node has committed them. Desired state changes arrive as a stream ([`Gateway::desired`]), and method calls go to
-//! handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's twins, and
-//! [`Gateway::call`] calls their behaviours.
+//! node has committed them, or as dead letters. Desired state changes arrive as a stream ([`Gateway::desired`]), and
+//! method calls go to handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's
+//! twins, and [`Gateway::call`] calls their behaviours.
 //!
 //! # Guarantees
 //!
-//! - Once `report` returns `Ok`, the message is never lost (`outbox::writer`) and takes effect once, because sequence
-//!   numbers are never reused (`stay`).
+//! - Once `report` returns `Ok`, the message survives any crash (`outbox::writer`). Unless it becomes a dead letter, it
+//!   takes effect once, possibly merged with later reports, because sequence numbers are never reused (`stay`).
 //! - One device never blocks another (`core::refusals`). A permanently refused message becomes a dead letter
 //!   ([`Gateway::dead_letters`]), and a message that must wait delays only its own device.
-//! - Every resource is bounded ([`limits`]). A call that would exceed a limit returns an error.
+//! - Every resource is bounded ([`limits`]). A call that would exceed a limit returns an error, or waits.
 //!
 //! # Terms
 //!

@@ -20,7 +20,7 @@ pub const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 pub const COALESCE_FROM_PERCENT: u64 = 80;
 /// Outbox usage, in percent, above which the reports of monitored devices are merged too. Below the 93.75 % at which reports are refused.
 pub const COALESCE_MONITORED_FROM_PERCENT: u64 = 90;
-/// Scarcity of the flash budget, from 0 to 1, above which the reports of monitored devices are merged too.
+/// Scarcity of the flash budget, from 0 to 1, above which an offline gateway merges monitored devices' reports too.
 pub const COALESCE_MONITORED_FROM_SCARCITY: f64 = 0.5;
 /// Maximum number of adjacent reports that one report is merged with, which bounds the work per call.
 pub const COALESCE_NEIGHBOURS_MAX: usize = 64;
@@ -80,7 +80,8 @@ pub const HELD_LOOK_MAX: usize = 64;
 pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
 /// The flash budget counts as low once less than 1/N of it is left.
 pub const FLASH_SCARCE_PART: i64 = 2;
-/// The last 1/N of the daily flash budget is reserved for events: reports that need a write are then refused.
+/// The last 1/N of the daily flash budget is reserved for events and alarms: reports that need a write are then
+/// refused.
 pub const FLASH_RESERVE_PART: i64 = 8;
 /// The remaining flash budget is saved each time 1/N of it has been used. Each save costs one page.
 pub const FLASH_STEP_PART: i64 = 64;
@@ -138,8 +139,8 @@ pub const ATTACHES_IN_FLIGHT_MAX: usize = 16;
 pub const RECONNECT_BASE: Duration = Duration::from_millis(50);
 /// Maximum reconnect delay just after losing the node. Later, the maximum is a quarter of the time offline.
 pub const RECONNECT_CAP_MIN: Duration = Duration::from_millis(500);
-/// Maximum reconnect delay. Including the time of each attempt, 5,000 gateways then try an offline node about 130 to
-/// 200 times per second.
+/// Maximum delay of the reconnect backoff. Including the time of each attempt, 5,000 gateways then try an offline node
+/// about 130 to 200 times per second.
 pub const RECONNECT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of nodes that a gateway remembers: several times the size of a typical cluster.
 pub const NODES_MAX: usize = 16;
@@ -218,7 +219,8 @@ pub(crate) const LOST_EVENTS_AT_ONCE: u64 = 256;
 /// A newly opened gateway that has failed to connect for this long assumes that it started during an outage. Longer
 /// than the fallback to TCP.
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(3);
-/// Delay before attaching again after the node has lost the attachment twice.
+/// Delay before attaching again after the node has lost the attachment twice. Also the delay before a resend after an
+/// event found no attachment, or after an inconsistent `Gap` refusal.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
 /// If a device's last message is older than this when an outage ends, the gateway does not take the device over until a
 /// new message arrives: another gateway may have newer reports. Longer than a failover, so that a device which roams
@@ -334,7 +336,7 @@ pub const OTHER_WAY_AGAIN_MAX: Duration = Duration::from_secs(60);
 /// How long a stopping gateway waits for the gateways that it relays to switch routes: enough for a few handshakes and
 /// commits, and a node failover.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest interval between checks of whether the session should take another route.
+/// Usual interval between checks of whether the session should take another route, while the LAN state is unchanged.
 pub const OTHER_WAY_LOOK: Duration = Duration::from_secs(5);
 /// Maximum size of `neighbours.json`: enough for the maximum number of neighbours with the longest names.
 pub const NEIGHBOURS_FILE_BYTES_MAX: u64 = 64 * 1024;

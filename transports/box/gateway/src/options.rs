@@ -32,7 +32,8 @@ pub struct Options {
     pub disk: Option<Arc<dyn OutboxDisk>>,
     /// The outbox's size limit (its cap), in bytes. At least [`crate::limits::OUTBOX_BYTES_MIN`]. Default: 64 MiB.
     pub outbox_bytes_max: u64,
-    /// Whether a device's unsent reports may be merged when the outbox is nearly full. Default: `true`.
+    /// Whether a device's unsent reports may be merged when the outbox is nearly full, or while the gateway is offline
+    /// and its flash budget is low. Default: `true`.
     pub coalesce: bool,
     /// Whether `report` and similar calls wait, rather than fail, when the outbox or the disk is full or the flash
     /// budget is exhausted. Default: `false`.
@@ -59,9 +60,10 @@ pub struct Options {
     ///   a minute.
     /// - Once 7/8 is used, reports that need a write fail with [`crate::AppendError::FlashBudget`], which includes a
     ///   retry delay. Reports that the node acknowledges in time need no write, and are still accepted. The last eighth
-    ///   is reserved for events, which fail in the same way once it is used too.
+    ///   is reserved for events and alarms, which fail in the same way once it is used too.
     /// - Accepted messages are never dropped. Mandatory writes (removals, dead letters, and messages in flight when
-    ///   the connection was lost) may overdraw the budget, which must then refill before new messages are accepted.
+    ///   the connection was lost) may overdraw the budget, which must then refill before new messages that need a
+    ///   write are accepted.
     pub flash_bytes_per_day: Option<u64>,
     /// How long [`crate::Gateway::shutdown`] waits for the outbox to drain. Default: 5 s.
     pub drain_timeout: Duration,

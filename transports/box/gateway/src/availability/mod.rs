@@ -95,7 +95,7 @@ impl Availability {
         &self.declared.cause
     }
 
-    /// Why the device is offline; empty if it is not.
+    /// Why the device is offline, or the note that it was renamed; otherwise empty.
     pub fn reason(&self) -> &str {
         &self.declared.reason
     }
@@ -103,6 +103,7 @@ impl Availability {
 
 impl Gateway {
     /// Declares whether a device is reachable, and starts serving it. Returns at once, and is cheap to repeat.
+    /// The default and `Availability::awaiting_poll` do not start serving, and are ignored for an unserved device.
     ///
     /// An offline device shows as disconnected, and gets an alarm after five minutes. Changes during an outage are delivered afterwards with
     /// their times. A device that keeps going offline stays so until it has been reachable for a minute.

@@ -1,5 +1,5 @@
-//! Handles messages that the node refused. A refused message is either retried later, or becomes a dead letter and its
-//! sequence numbers are declared lost. It never blocks another device.
+//! Handles messages that the node refused. A refused message is either retried later, or becomes a dead letter. If its
+//! stay continues, its sequence numbers are then declared lost. It never blocks another device.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,8 +24,8 @@ impl Gateway {
     /// the report is durable: written to the outbox or committed by the node, whichever happens first.
     ///
     /// While the disk is full, a report that needs an outbox write fails with [`AppendError::NoRoom`], which includes a
-    /// retry delay. Reports accepted earlier wait for the node's acknowledgement or for free space, whichever comes
-    /// first.
+    /// retry delay, or waits if `Options::wait_at_cap` is set. Reports accepted earlier wait for the node's
+    /// acknowledgement or for free space, whichever comes first.
     pub async fn report(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
         self.report_value(twin, draft::value_of(patch)?).await
     }
@@ -129,9 +129,10 @@ impl Gateway {
 
     /// Raises an alarm for a device.
     ///
-    /// An alarm is as durable as a report, but is numbered and sent separately, so it never waits behind a backlog of
-    /// reports or events. A share of every budget is reserved for alarms, so a full outbox or an overloaded node still
-    /// accepts them.
+    /// An alarm is as durable as a report, but is numbered and sent separately, so it overtakes a backlog of reports
+    /// or events. It may wait for its device's attach, and for that device's messages from an earlier boot or stay,
+    /// which then get priority. A share of every budget is reserved for alarms, so a full outbox or an overloaded node
+    /// still accepts them.
     ///
     /// An alarm is not part of the twin's document: observers receive it, and the twin keeps the latest alarms. Its
     /// timestamp comes from this gateway's clock. The payload is limited to

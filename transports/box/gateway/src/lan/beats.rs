@@ -3,8 +3,8 @@
 //! The proxy tells the relayed gateways when its next heartbeat is due. They send theirs just before, and the proxy
 //! holds them until then. So an idle site sends one packet per interval instead of ten.
 //!
-//! **Invariant:** a report or an alarm is not held until the heartbeat. Only a gateway's first small read may be held,
-//! starting a few milliseconds before its heartbeat is due, and any further data flushes it.
+//! **Invariant:** a report or an alarm is held for at most `HEARTBEATS_GATHER`. Only a gateway's first small read
+//! within that time before the proxy's heartbeat is held, and any further data flushes it.
 
 use std::time::Duration;
 

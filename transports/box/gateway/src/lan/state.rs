@@ -58,7 +58,7 @@ pub(super) struct LanState {
     /// The number of times that this gateway has claimed the uplink in the current epoch, and the time of the last
     /// claim.
     pub(super) claimed: Option<(u32, Duration)>,
-    /// The neighbours known from earlier runs and from other gateways.
+    /// The neighbours known from earlier runs, from the node and from other gateways.
     pub(super) kept: StoredNeighbours,
 }
 

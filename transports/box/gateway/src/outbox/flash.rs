@@ -3,13 +3,14 @@
 //! The bucket holds at most one day's budget, and refills evenly over a day. It counts the bytes that redb writes to
 //! the file, in whole blocks ([`super::space`]), but not the overhead of the file system or the flash. Some writes are
 //! mandatory: removals of acked messages, dead letters, device rows, and messages already accepted. So the balance can
-//! become negative, and must recover before new messages are accepted.
+//! become negative, and must recover before new messages that need a write are accepted.
 //!
 //! **A restart does not raise the balance.** The file stores a lower bound: the balance minus one step, which is the
 //! daily budget divided by `FLASH_STEP_PART`. That value is added to a commit that happens anyway, and written again
-//! once the step is used up. So a crash lowers the balance by up to one step. A crash can raise it only by the bytes
-//! that the latest commits, usually just one, wrote beyond the step. The budget does not refill while the gateway is
-//! off, because no clock measures that time.
+//! once the step is used up, or the balance has refilled to four steps above the stored value. So a crash lowers the
+//! balance by up to one step, plus what it has refilled since that write. A crash can raise it only by the bytes that
+//! the latest commits, usually just one, wrote beyond the step. The budget does not refill while the gateway is off,
+//! because no clock measures that time.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Simulates a power cut at each disk call that the outbox makes.
+//! Simulates a power cut at the disk calls that the outbox makes: by default at a sample of them.
 
 mod cuts;
 mod disk;
