@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn writer_is_woken_only_for_an_urgent_write_or_if_it_would_miss_a_deadline() {
+    fn sleeping_writer_is_woken_for_an_urgent_write_or_if_it_would_miss_a_deadline() {
         let mut queue = WriteQueue::default();
         chunk(&mut queue, 1, 10);
         assert!(!queue.needs_wakeup(true), "it is at work, and looks when it is done");

@@ -116,7 +116,7 @@ fn ack_does_not_replace_the_write_until_the_attachment_is_durable() {
 }
 
 #[test]
-fn write_is_delayed_only_while_acks_are_known_to_be_fast() {
+fn write_is_delayed_from_the_first_fast_ack_until_the_session_ends() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
