@@ -186,8 +186,8 @@ pub const STANDSTILL_AFTER: Duration = twin_consensus::limits::COMMIT_DEADLINE;
 pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
 /// Interval between the log messages of a leader that cannot commit.
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// A node transfers its leadership because of a local fault at most once in this time. If all nodes are faulty, further
-/// transfers would only force gateways to reconnect.
+/// A node transfers its leadership of a cell because of a local fault at most once in this time. If all nodes are
+/// faulty, further transfers would only force gateways to reconnect.
 pub const STEP_DOWN_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// How long an election counts as recent: long enough to reveal repeated elections, and short enough to show soon that
 /// they have stopped.
@@ -275,7 +275,7 @@ pub const KEPT_EVENTS_FREED_PART: u64 = 64;
 /// The total size of the stored events is committed each time that this many bytes have been added. A new leader reads
 /// at most this much to recompute the total.
 pub const KEPT_EVENTS_COUNTED_BYTES: u64 = 1024 * 1024;
-/// Most stored events that one log entry deletes: a quarter of the rows that an entry may hold.
+/// Most stored events that one log entry deletes. The deletions take about a quarter of an entry's byte limit.
 pub const KEPT_EVENTS_DELETED_MAX: usize = 8192;
 /// Bytes of events that are read at a time to count or delete them.
 pub const KEPT_EVENTS_READ_BYTES: usize = 1024 * 1024;
@@ -297,7 +297,7 @@ pub const AWS_SESSIONS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// that it subscribes to.
 pub const WATCHERS_MAX: usize = 100_000;
 /// Most followers of single twins in a cell. A follower is a client's request that waits for a twin to change, not a
-/// Raft follower. The limit leaves a quarter of the connections free for other requests.
+/// Raft follower. The limit leaves connections free for other requests.
 pub const FOLLOWERS_MAX: usize = 1024;
 /// Most twins on a page of a listing.
 pub const PAGE_TWINS_MAX: usize = 1000;

@@ -39,7 +39,8 @@ impl CellHandle {
     /// Like [`CellHandle::call`], for callers with many commands in flight. `reply` is called exactly once, on any
     /// thread, possibly before this returns. Commands for one twin run in submission order.
     ///
-    /// [`Refusal::Busy`] is delivered before this returns, and means that nothing was done.
+    /// [`Refusal::Busy`] means that nothing was done. An exhausted budget is reported before this returns, unless the
+    /// command first waits for a claim on its twin's id.
     pub fn submit(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         if let Err(refusal) = self.check_box_twin(twin, &command).and_then(|()| self.check_claim(twin, &mut command)) {
             return reply.send(Err(refusal));

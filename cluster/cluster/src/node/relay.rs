@@ -1,6 +1,6 @@
 //! Relays requests to a cell's leader through a third node, while the direct link is cut.
 //!
-//! **Invariant:** a request is relayed at most once, and only by a node that is in contact with the leader.
+//! **Invariant:** a request passes through at most one relay, which must be in contact with the leader.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

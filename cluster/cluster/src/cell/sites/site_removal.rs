@@ -1,7 +1,7 @@
 //! Deletes a site and everything in it.
 //!
-//! An empty site is deleted in one entry, while its [gate](crate::registry::directory::SiteGates) is closed. A site
-//! with twins or gateways is deleted in steps:
+//! Without `cascade`, an empty site is deleted at once, while its [gate](crate::registry::directory::SiteGates) is
+//! closed. With `cascade`, a site is deleted in steps:
 //!
 //! 1. Its row is marked as being deleted. The mark is irreversible, and keeps anything new out of the site.
 //! 2. Its gateways lose their credentials and sessions.

@@ -1,4 +1,5 @@
-//! The range of the changes of many twins that have started and not ended. Every write of a twin consults it.
+//! The range of the changes of many twins that have started and not ended. Writes of `tags` and `desired`
+//! consult it.
 
 use twin_consensus::LeaderHandle;
 use twin_core::later_writes::OpenChanges;

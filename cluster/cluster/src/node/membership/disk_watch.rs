@@ -4,8 +4,8 @@
 //! down if the others are not a majority without it, or if writes arrive faster than it stores them. Such a leader
 //! hands over to a healthier node. If there is none, it keeps leading.
 //!
-//! **Invariant:** leadership does not flap between nodes that are all unhealthy: each hands over at most once per
-//! [`STEP_DOWN_INTERVAL_MIN`].
+//! **Invariant:** leadership does not flap between nodes that are all unhealthy: each hands over a cell at most once
+//! per [`STEP_DOWN_INTERVAL_MIN`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub enum NodeState {
     Standby,
     /// The node holds a replica, and does not vote.
     Learner,
-    /// The node has not caught up since it joined.
+    /// The node does not vote and has not caught up, as just after it joined.
     Joining,
     /// The node is a drained follower, which avoids leadership.
     Draining,
@@ -93,7 +93,7 @@ pub struct NodeView {
     pub zone: Option<String>,
     /// The address of the node's REST API.
     pub http: Option<String>,
-    /// The address that the node's QUIC endpoint listens on.
+    /// The node's address for gateways.
     pub quic: Option<String>,
     /// The node's address for other nodes.
     pub peer: Option<String>,

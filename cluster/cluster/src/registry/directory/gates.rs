@@ -54,8 +54,8 @@ impl SiteGates {
         Ok(GateEntryGuard { gates: Arc::clone(self), site: site.clone() })
     }
 
-    /// Closes a site's gate until the returned guard is dropped. Waits for the requests inside, which takes at most a
-    /// commit's deadline.
+    /// Closes a site's gate until the returned guard is dropped. Waits for the requests inside, which usually takes
+    /// one commit.
     pub(crate) async fn close(self: &Arc<Self>, site: &SiteId) -> ClosedGateGuard {
         self.until(|gates| {
             let gate = gates.entry(site.clone()).or_default();

@@ -56,7 +56,8 @@ record! {
         /// The highest [span](twin_core::recovery::LINEAGE_SPAN) to which the recovery of a further cell has raised any
         /// counter.
         pub highest_span: u64 = 0,
-        /// The changes of many twins that have started and not ended. Every cell reads this when a twin is written.
+        /// The changes of many twins that have started and not ended. Every cell reads this when a twin's `tags` or
+        /// `desired` is written.
         pub open_changes: OpenChanges = OpenChanges::NONE,
         /// Whether the cluster was created by a release that has the feature `coverage`. An earlier release resets this
         /// when it writes the row.

@@ -7,7 +7,7 @@ use twin_core::ids::GatewayName;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EnrolmentPolicy {
-    /// Only devices that were registered over REST.
+    /// Only devices that were registered over REST, or that a template admits.
     #[default]
     Registered,
     /// Any device: the first attach registers it.

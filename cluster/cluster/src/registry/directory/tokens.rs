@@ -430,8 +430,8 @@ impl TokenStore<'_> {
         Ok(())
     }
 
-    /// Imports a data directory's token as [`FIRST_TOKEN`], replacing an older one. The same text is accepted only
-    /// once, so that a forgotten token file does not restore a revoked token.
+    /// Imports a data directory's token as [`FIRST_TOKEN`], replacing an older one. The text that was imported last
+    /// is ignored, so that a forgotten token file does not restore a revoked token.
     pub(crate) async fn hand_over(self, text: &str, now: WallTime) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         let cluster = self.directory.cluster()?;

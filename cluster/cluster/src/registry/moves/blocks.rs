@@ -40,7 +40,7 @@ pub(crate) enum BlockCursor {
         watch: u64,
         after: Bytes,
     },
-    /// The first pass is done. The blocks that changed during it are copied next, once the site is sealed.
+    /// The first pass is done. The blocks that have changed since it began are copied next, once the site is sealed.
     Changed {
         watch: u64,
         after: Bytes,

@@ -1,7 +1,7 @@
 //! Reads of all cells, and the holds that keep site moves from invalidating them.
 //!
-//! A site that changes its cell during such a read could be missed, or counted twice. While any hold exists, no move
-//! closes its site.
+//! A site that changes its cell during such a read could be missed, or counted twice. While any hold exists, no new
+//! move closes its site.
 //!
 //! **Invariant:** a read is validated by the registry's count of moves, never by its hold. Holds live only in the
 //! memory of the registry's leader, so a failover or an earlier release can cause a retry, but never a wrong result.
