@@ -212,8 +212,8 @@ pub enum TwinCommand {
         saw: AttachmentNo,
         /// The site's enrolment is open: an unknown twin is created.
         may_create: bool,
-        /// The stay was opened in the gateway's current boot. A stay of an earlier boot never takes the device from
-        /// another gateway.
+        /// The stay was opened in the gateway's current boot. A stay of an earlier boot takes the device from another
+        /// gateway only to regain an attachment that a restore has lost.
         is_new: bool,
         /// The gateway's copy of `desired`.
         knows: KnownDesired,

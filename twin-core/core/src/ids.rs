@@ -21,7 +21,7 @@ pub enum IdError {
     /// The name is empty or too long.
     #[error("{} must have 1 to {max} characters, but this one has {length}", with_article(what))]
     Length {
-        /// The kind of name: "twin id", "site id" or "gateway name".
+        /// The kind of name, such as "twin id".
         what: &'static str,
         /// Length found, in bytes.
         length: usize,
@@ -180,7 +180,8 @@ name!(
 );
 
 name!(
-    /// The name of a rule, filter, series, sink or reminder. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The name of a definition, such as a rule, filter, series, sink, template or behaviour, or of a reminder or call.
+    /// 1-64 characters of `A-Z a-z 0-9 - . _`.
     DefinitionName,
     "name",
     DEFINITION_NAME_BYTES_MAX,

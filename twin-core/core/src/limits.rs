@@ -13,9 +13,9 @@ pub const GATEWAY_NAME_BYTES_MAX: usize = 64;
 pub const TOKEN_NAME_BYTES_MAX: usize = 64;
 /// Longest id of a change of many twins.
 pub const CHANGE_ID_BYTES_MAX: usize = 64;
-/// Longest name of a rule, filter, series, sink or reminder.
+/// Longest name of a definition, such as a rule, filter, series, sink, template or behaviour, or of a reminder or call.
 pub const DEFINITION_NAME_BYTES_MAX: usize = 64;
-/// Longest method or event name.
+/// Longest name of a method, event or alarm.
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// Largest `tags` section.
@@ -66,7 +66,7 @@ pub const NOTE_BYTES_MAX: usize = 512;
 /// Largest payload of an alarm. Kept small, so that the share of each budget that is reserved for alarms holds many of
 /// them.
 pub const ALARM_PAYLOAD_BYTES_MAX: usize = 4 * 1024;
-/// Most path operations in one report. A section has no more nodes than this.
+/// Most path operations in one report or delta. A section has no more nodes than this.
 pub const OPS_MAX: usize = NODES_MAX;
 /// Longest reason given with a rejection.
 pub const REASON_BYTES_MAX: usize = 1024;
@@ -100,9 +100,9 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024;
 pub const HISTORY_SHORT_VALUES_BYTES_MAX: usize = 256;
 /// Most encoded bytes for the names of the properties that a shortened history entry omits.
 pub const HISTORY_SHORT_NAMES_BYTES_MAX: usize = 256;
-/// Divisor that gives the share for alarms, reserved within or added on top of each budget between a gateway and the
-/// disk: the outbox's bytes, a session's credit, and a node's admitted bytes, dirty rows, log and disk reserve. A
-/// typical alarm has 200 bytes, so the smallest of these shares holds hundreds.
+/// Divisor that gives the share for alarms, reserved within or added on top of these budgets between a gateway and the
+/// disk: the outbox's bytes, a session's credit, and a node's admitted bytes and disk reserve. A typical alarm has 200
+/// bytes, so the smallest of these shares holds hundreds. Dirty rows and the log use storage's `ALARM_HEADROOM_PART`.
 pub const ALARM_RESERVE_PART: u64 = 16;
 /// Most method calls per twin that are waiting for a response.
 pub const OPEN_CALLS_MAX: usize = 8;
@@ -141,7 +141,8 @@ pub const DECODED_BYTES_PER_ROW_BYTE: usize = 4;
 pub const HOOK_STATE_BYTES: usize = 512;
 /// A grain's memory is counted in steps of this size, so that most reports do not touch the shared count.
 pub const GRAIN_BYTES_STEP: usize = 64;
-/// Most bytes of messages admitted to a node's grains and not yet answered. Further messages are refused as `busy`.
+/// Default limit on the bytes of messages admitted to a node's grains and not yet answered. Further messages are
+/// refused as `busy`.
 pub const ADMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most turns in a batch before their changes are submitted for commit. Their grains stay locked until then.
 pub const TURNS_MAX: usize = 64;

@@ -40,7 +40,7 @@ macro_rules! number {
 
 number!(
     /// The `$version` of a section. Starts at 1 (or just above the [`Floor`]) and increases by exactly 1 per effective
-    /// change. 0 means that no version is known.
+    /// change. A restore makes it jump ahead. 0 means that no version is known.
     Version,
     u64
 );

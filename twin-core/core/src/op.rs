@@ -1,4 +1,4 @@
-//! Path operations, the form in which reports, deltas and log entries carry changes. Unlike RFC 7396 merge patches they
+//! Path operations, the form in which reports, deltas and events carry changes. Unlike RFC 7396 merge patches they
 //! compose: applying two lists in sequence equals applying their concatenation.
 
 use serde::{Deserialize, Serialize};

@@ -34,7 +34,7 @@ pub const LINEAGE_SPAN: u64 = 1 << 32;
 /// backup issued. The agent detects a restore by a jump of at least this size.
 pub const RESYNC_SPAN: u64 = 1 << 12;
 
-/// Most lineages that one raise may skip. After a thousand such recoveries, all numbers are still exact integers in
+/// Most lineages that one raise may skip. After a thousand such recoveries, each counter is still an exact integer in
 /// JSON (2^53).
 pub const LINEAGES_PASSED_MAX: u64 = 1 << 10;
 

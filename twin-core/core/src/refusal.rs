@@ -65,7 +65,8 @@ pub enum Refusal {
     /// The twin belongs to another site.
     #[error("the twin belongs to another site ({site}); a twin id can be used in only one site")]
     OtherSite {
-        /// The site that the twin belongs to. Gateways and devices get `undisclosed`.
+        /// The site that the twin belongs to. Gateways and devices get `undisclosed`. If the id is only reserved for
+        /// another site, this is the caller's own site.
         site: SiteId,
     },
     /// No such site.

@@ -2,7 +2,7 @@
 //!
 //! On the wire a report is an array of `[path, operation]`. `path` is an index into the stream's path table, and
 //! `operation` is `{"s": leaf}` (set), `"d"` (remove) or `{"o": object}` (replace). A report is validated once on
-//! arrival, and unpacked only if it cannot be merged directly into the stored bytes.
+//! arrival. Applying it needs no unpacking if it can be merged directly into the stored bytes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Reserves the id of a deleted device for its site.
+//! Reserves the id of a deleted MQTT device for its site.
 //!
 //! A device's key does not name a site, and works again as soon as its id has a twin. So when the twin is deleted, its
 //! credentials are stored with the site's name. No other site's token, gateway or AWS client can then create the twin.

@@ -2,8 +2,8 @@
 //!
 //! It is pure and deterministic: the same commands with the same contexts give the same bytes.
 //!
-//! **Invariant:** a refused command changes nothing. If a step's result has no changed row, no credentials and no will,
-//! the command changed nothing.
+//! **Invariant:** a refused command changes nothing. If a step's result has no changed row, no credentials, no will and
+//! no `fleet_step` record, there is nothing to commit.
 
 mod alarm;
 mod attach;

@@ -156,7 +156,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
         fn column_filters_admit_values_that_match_the_condition(condition in condition(), value in literal()) {
-            // The parser refuses some of these conditions, such as `<` on booleans.
+            // Skip a condition if the parser refuses it.
             if let Ok(query) = ParsedQuery::parse_condition(&condition.replace('"', "'")) {
                 let value = twin_core::json::parse(value.as_bytes(), "test").unwrap();
                 let holds = query.holds(&Uniform(value.clone())).unwrap();

@@ -29,13 +29,13 @@ pub enum TwinField {
     Gateway,
     /// Name of the cell that stores the twin.
     Cell,
-    /// `Connected` or `Disconnected`.
+    /// `Connected` or `Disconnected`; `Unknown` if only the cell's leader could tell, and another node reads the twin.
     ConnectionState,
     /// A part of the availability that the gateway has declared; missing where it declares none.
     Availability(AvailabilityField),
     /// When the device was last heard, as RFC 3339 in UTC with milliseconds; missing if never.
     LastActivityTime,
-    /// Rises with every effective change of the twin.
+    /// Rises with every effective change of a section.
     Version,
     /// The twin's etag, which covers `tags` and `desired`.
     Etag,

@@ -12,7 +12,7 @@
 //! - [`GroupAggregator`] computes aggregates by group;
 //! - [`TopRows`] keeps the first rows in sort order.
 //!
-//! Each of the last three counts bytes before it allocates them, and fails beyond [`limits::ANSWER_BYTES_MAX`].
+//! Each of the last three counts bytes before it keeps them, and fails beyond [`limits::ANSWER_BYTES_MAX`].
 //!
 //! With several cells, each cell returns its [`PartialGroup`]s or sorted rows, and these are merged into an exact result.
 //!

@@ -269,7 +269,7 @@ impl GrainState {
             Err(refusal) => return TurnResult { answer: Err(refusal), change: None },
         };
         self.is_broken = true;
-        // Read the floor only for a creation or deletion, since all twins share its lock.
+        // Read the floor only if the command may create or delete the twin, since all twins share its lock.
         let floor = if command.may_create_or_delete() { owner.floor(twin.id()) } else { Floor::default() };
         // `observed` is read with the grain locked. So an observer that subscribes and then reads the twin either gets
         // this turn's report, or reads after this turn.

@@ -151,7 +151,7 @@ impl PackedReported {
         self.root.bytes()
     }
 
-    /// Size of the stored form, in bytes.
+    /// Size of the stored root object, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.root.bytes().len()
     }

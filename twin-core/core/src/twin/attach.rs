@@ -6,7 +6,8 @@
 //! A gateway that has lost its state, or replaced a broken gateway, knows no attachment number, and would never learn
 //! one for a device that sends nothing. So a stay of the gateway's current boot needs no number if no other gateway
 //! serves the device ([`ExistingTwin::may_take_over`]). A stay of an earlier boot may be weeks old, so it never takes
-//! the device from another gateway, whatever number it saw.
+//! the device from another gateway, even if it saw the last number. The exception is a restore: a stay of any boot may
+//! attach if the number that it saw in the older lineage is not below the twin's (see `recovery`).
 
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;

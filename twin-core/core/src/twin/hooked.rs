@@ -47,7 +47,7 @@ pub struct HookedTurn<'a> {
 }
 
 impl<'a> HookedTurn<'a> {
-    /// Begins a turn. `is_site_limited`: the caller holds the token of one site.
+    /// Begins a turn. `is_site_limited`: the caller may access only some sites.
     pub fn new(
         twin: &'a mut Twin,
         context: StepContext,
@@ -95,7 +95,7 @@ impl<'a> HookedTurn<'a> {
         self.context.now
     }
 
-    /// Does the caller hold the token of one site?
+    /// May the caller access only some sites?
     pub fn is_site_limited(&self) -> bool {
         self.is_site_limited
     }

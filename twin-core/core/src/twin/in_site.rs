@@ -15,7 +15,7 @@ impl Twin {
     ///
     /// # Errors
     /// [`Refusal::NotFound`] both for a twin of another site and for a missing twin. [`Refusal::OtherSite`] if the
-    /// command would create a twin whose id exists in another site.
+    /// command would create a twin whose id exists in another site. `Refusal::Rule` if it would set an AWS job.
     pub fn unwrap_in_site(&self, site: &SiteId, command: TwinCommand) -> Result<TwinCommand, Refusal> {
         let registers_here = command.names_site() == Some(site);
         match self.site() {
