@@ -263,7 +263,7 @@ impl CellStore {
 
     fn submit_as(&self, claim: BudgetClass, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         let owner = self.leadership.read().clone().ok_or_else(owner_changed);
-        match owner.and_then(|leadership| Ok((self.admit(bytes + COMMAND_OVERHEAD_BYTES, claim)?, leadership))) {
+        match owner.and_then(|leadership| Ok((self.admit(1, bytes, claim)?, leadership))) {
             Err(refusal) => reply.send(Err(refusal)),
             Ok((admitted, leadership)) => {
                 let stalled = leadership.lead.is_stalled();
@@ -287,11 +287,11 @@ impl CellStore {
     }
 
     fn submit_all_to(&self, owner: Option<Arc<CellLeadership>>, batch: Vec<SubmittedMessage>) {
-        let bytes = batch.iter().map(|submission| submission.bytes + COMMAND_OVERHEAD_BYTES).sum();
+        let bytes = batch.iter().map(|submission| submission.bytes).sum();
         let owner = owner.ok_or_else(owner_changed);
         let claim =
             batch.iter().map(|submission| BudgetClass::of(&submission.command)).max().unwrap_or(BudgetClass::Read);
-        match owner.and_then(|leadership| Ok((self.admit(bytes, claim)?, leadership))) {
+        match owner.and_then(|leadership| Ok((self.admit(batch.len(), bytes, claim)?, leadership))) {
             Err(refusal) => batch.into_iter().for_each(|submission| submission.reply.send(Err(refusal.clone()))),
             Ok((admitted, leadership)) => {
                 let stalled = leadership.lead.is_stalled();
@@ -311,18 +311,19 @@ impl CellStore {
         bytes: usize,
     ) -> Result<(Arc<CellLeadership>, CommitPermit), Refusal> {
         let leadership = self.leadership.read().clone().ok_or_else(owner_changed)?;
-        let admitted = self.admit(bytes + commands * COMMAND_OVERHEAD_BYTES, BudgetClass::Rows)?;
+        let admitted = self.admit(commands, bytes, BudgetClass::Rows)?;
         let admission: CommitPermit = Arc::new(admitted);
         Ok((leadership, admission))
     }
 
-    fn admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
-        let admitted = self.try_admit(bytes, claim);
+    /// Admits all of `commands`, whose payloads have `bytes` together, or counts them all as refused.
+    fn admit(&self, commands: usize, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
+        let admitted = self.try_admit(bytes + commands * COMMAND_OVERHEAD_BYTES, claim);
         if admitted.is_err() {
             if claim == BudgetClass::Alarms {
                 ClusterCounters::count(&self.counters.alarms_busy);
             }
-            ClusterCounters::count(&self.counters.commands_busy);
+            self.counters.commands_busy.fetch_add(commands as u64, Ordering::Relaxed);
         }
         admitted
     }
