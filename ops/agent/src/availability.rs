@@ -113,10 +113,10 @@ pub(crate) fn stored(twin: &LocalTwin) -> Availability {
 /// Declares the devices that were offline or polled when the agent stopped.
 pub(crate) fn resume(agent: &Agent) -> Result<(), ReportError> {
     let twins = agent.twins.lock();
-    let mut declared = twins
-        .by_id
-        .iter()
-        .filter(|(_, twin)| twin.offline.is_some() || twin.lease.is_some() || twin.renamed_to.is_some());
+    // A lease would serve a device again that has left the maps.
+    let is_polled = |twin: &LocalTwin| twin.lease.is_some() && !twin.is_unmapped;
+    let mut declared =
+        twins.by_id.iter().filter(|(_, twin)| twin.offline.is_some() || is_polled(twin) || twin.renamed_to.is_some());
     declared.try_for_each(|(id, twin)| if twin.is_deleted() { Ok(()) } else { agent.gateway.declare(id, stored(twin)) })
 }
 

@@ -103,7 +103,7 @@ impl Availability {
 
 impl Gateway {
     /// Declares whether a device is reachable, and starts serving it. Returns at once, and is cheap to repeat.
-    /// The default and `Availability::awaiting_poll` do not start serving, and are ignored for an unserved device.
+    /// Only the default, which withdraws a declaration, does not start serving.
     ///
     /// An offline device shows as disconnected, and gets an alarm after five minutes. Changes during an outage are delivered afterwards with
     /// their times. A device that keeps going offline stays so until it has been reachable for a minute.
@@ -111,7 +111,7 @@ impl Gateway {
     /// Declarations are kept in memory, so declare again after a restart. A node of an earlier release ignores them.
     pub fn declare(&self, twin: &TwinId, availability: Availability) -> Result<(), ReportError> {
         let Availability { declared, lease, lapse_cause } = availability;
-        self.change_declaration(twin, !declared.is_empty(), |tracker, now| {
+        self.change_declaration(twin, !declared.is_empty() || lease.is_some(), |tracker, now| {
             tracker.set_lapse_cause(twin, lapse_cause);
             tracker.declare(twin, declared, lease, now)
         })

@@ -1,11 +1,11 @@
-//! Tests of the data about the machine and its link that heartbeats carry.
+//! Tests of the data about the machine and its link that heartbeats carry, and of declaring a device's availability.
 
 use std::time::Duration;
 
 use serde_json::json;
 use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
-use twin_gateway::GatewayHealth;
+use twin_gateway::{Availability, AvailabilityState, GatewayHealth, TwinLink};
 use twin_testkit::until;
 
 use crate::node::{Node, World, id};
@@ -54,5 +54,20 @@ async fn heartbeats_carry_backlog_load_link_power_and_signal() {
     until("nothing more of it", || health().rssi_dbm.is_none() && health().on_battery.is_none()).await;
     assert!(gateway.status().connected);
     assert!(health().oldest_message_ms.is_some_and(|ms| ms < Duration::from_secs(60).as_millis() as u64));
+    gateway.shutdown().await;
+}
+
+#[tokio::test]
+async fn awaiting_poll_serves_the_device_and_it_goes_offline_without_a_poll() {
+    let node = Node::start(World::new(true));
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = node.gateway("g1", dir.path());
+    let fridge = id("fridge");
+    gateway.declare(&fridge, Availability::default()).unwrap();
+    assert_eq!(gateway.link(&fridge), TwinLink::NotServed, "an empty declaration only withdraws");
+
+    gateway.declare(&fridge, Availability::awaiting_poll(Duration::from_millis(1))).unwrap();
+    assert_ne!(gateway.link(&fridge), TwinLink::NotServed);
+    until("the lease expires", || gateway.availability(&fridge).state() == Some(AvailabilityState::Offline)).await;
     gateway.shutdown().await;
 }
