@@ -248,7 +248,7 @@ pub const BACKGROUND_ATTACHES_MAX: usize = 4096;
 /// How long a granted attach quota stays reserved if its gateway does not use it. With `BACKGROUND_ATTACHES_MAX`, this
 /// means that quotas for at least 20,000 devices are granted each second.
 pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
-/// With more handshakes than this in progress, each attach quota is delayed by [`ATTACH_QUOTA_DELAY`].
+/// With more handshakes than this in progress, each attach quota is delayed by at least [`ATTACH_QUOTA_DELAY`].
 pub const QUIET_HANDSHAKES_MAX: u64 = 16;
 /// Delay of an attach quota during many handshakes. It leaves the CPU to the handshakes, but still attaches 8,000 idle
 /// devices a second.

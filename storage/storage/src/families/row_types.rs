@@ -82,7 +82,8 @@ row_types! {
     GATEWAY = Self::new("Gateways", Family::Gateway, RowOwner::Site(SiteLocator::Key));
     /// An id on a site's enrolment list.
     LISTED_DEVICE = Self::new("Devices", Family::SiteDevice, RowOwner::Site(SiteLocator::Key));
-    /// The session of an AWS client. A cell sweeps away sessions whose certificate it lacks, so they are installed after certificates.
+    /// The session of an AWS client. Keep it before `AWS_CERTIFICATE`: a site's move installs types in reverse order,
+    /// and a cell deletes sessions whose certificate it lacks.
     AWS_SESSION = Self::shared("AwsSessions", &[EVENTS_GONE, AWS_SESSION], RowOwner::Site(SiteLocator::Value)).transient();
     /// The certificate of an AWS client.
     AWS_CERTIFICATE = Self::shared("AwsCertificates", &[AWS_CERTIFICATE], RowOwner::Site(SiteLocator::Value));

@@ -365,7 +365,8 @@ pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 pub const WALL_CLOCK_READ_EVERY: Duration = Duration::from_secs(1);
 /// Largest difference between two clocks that counts as agreement, in milliseconds. Covers the latency of a slow line.
 pub const CLOCK_TOLERANCE_MS: u64 = 2000;
-/// Maximum number of the machine's boots that the outbox remembers: a row of 20 KiB. Messages of earlier boots count as approximate.
+/// Maximum number of the machine's boots that the outbox remembers, in a row of 20 KiB. The time of a message from a
+/// forgotten boot is marked as approximate.
 pub const MACHINE_BOOTS_MAX: usize = 256;
 /// The earliest plausible time, the start of 2020, in milliseconds since 1970. A clock before it was never set.
 pub const PLAUSIBLE_TIME_MS_MIN: i64 = 1_577_836_800_000;

@@ -97,8 +97,9 @@ pub(crate) fn settled_epoch(placed: Option<&SiteRow>, latest_move: Option<&MoveR
 /// Whether an id that a further cell has freed may pass to another site. Compares the holder site's [`settled_epoch`]
 /// from before the cell was asked with its present one.
 ///
-/// A site that moved in between may have taken along home slots in which its claim is not void, and the cell may not
-/// know that the id belongs to the site.
+/// If the site moved in between, the answer proves nothing: the home slots in its new cell may not have voided the
+/// claim, so that cell could still create the twin. The cell that was asked may also not know that the id belongs to
+/// the site.
 pub(crate) fn may_pass_on(asked_at: Option<u64>, now: Option<u64>) -> bool {
     asked_at.is_some() && asked_at == now
 }

@@ -199,7 +199,8 @@ async fn slot_is_not_reused_before_its_purge_is_durable() {
             group.replica.witness.checkpointed();
             group.covered = Some((group.term, group.next - 1));
             disk.cut_at(disk.calls() + calls, fate, before);
-            // The purge and the append usually share a round, which starts another slot if the current one is full.
+            // The log thread usually writes the purge and the append together. If the current journal slot is full, the
+            // append needs another, and must not reuse the one whose purge is not durable yet.
             let ended = async {
                 group.purge().await?;
                 group.commit(3).await

@@ -36,7 +36,8 @@ pub(crate) struct OutboxChunk {
     bytes: Option<Bytes>,
     /// The write that makes the row durable. The bytes may be evicted from memory only after it.
     write: u64,
-    /// The row's first write; 0 if the row was loaded from the file.
+    /// The number of the write that first stores the row, which a rewrite leaves unchanged; 0 if the row was loaded
+    /// from the file.
     first_write: u64,
     /// The promise that the row becomes durable.
     promise: Arc<DurabilityPromise>,
