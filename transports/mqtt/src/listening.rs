@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn dialects_have_independent_subscriptions_and_delivered_versions() {
+    fn dialects_subscribe_independently_and_neither_misses_versions_delivered_in_the_other() {
         let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
         let all = Subscriptions { desired: Some(QoS::Level0), calls: true, refusals: false };
         let [four, seven, nine] = [4, 7, 9].map(Version::new);

@@ -162,7 +162,7 @@ fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn reset_marks_events_missed_while_the_site_was_in_another_cell() {
+async fn observer_gets_a_reset_event_in_place_of_events_from_the_sites_time_in_another_cell() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];

@@ -22,7 +22,7 @@ fn backup(client: &Client) -> Vec<u8> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn rest_console_batch_import_and_change_writes_record_their_author_and_previous_values() {
+async fn history_records_the_author_and_previous_values_for_each_source_of_writes() {
     let world = World::start().await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "erp", "scope": "steer"})).expect(201).json();

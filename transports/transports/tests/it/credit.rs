@@ -105,7 +105,7 @@ async fn a_full_node_grants_one_batch_and_more_once_it_has_capacity() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_node_that_stays_full_grants_periodic_probes() {
+async fn a_node_that_stays_full_still_grants_credit_for_one_batch_at_intervals() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let (gateway, _) = open(&server).await;

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn session_leaves_its_relay_only_if_the_relays_link_is_ending() {
+    fn relayed_link_counts_as_ending_once_the_relay_loses_or_replaces_its_link() {
         let through = |is_passed_on| ProxyGateway {
             name: GatewayName::new("g1").unwrap(),
             address: ([10, 0, 0, 1], 1).into(),

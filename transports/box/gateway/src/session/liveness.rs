@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn false_alarms_double_the_silence_timeout_up_to_a_limit() {
+    fn silence_timeout_doubles_up_to_a_limit_each_time_a_silent_link_recovers() {
         let mut liveness = LivenessMonitor::new(counters(0, 0), 0);
         let mut silent_after_ms = Vec::new();
         for round in 1..=6 {
