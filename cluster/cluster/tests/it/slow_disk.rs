@@ -16,6 +16,7 @@ use twin_gateway::limits::OUTBOX_BYTES_MIN;
 use twin_gateway::{Credentials, Gateway, Options, Report};
 use twin_storage::Storage;
 use twin_transports::auth::GatewaySecret;
+use twin_transports::limits::MESSAGE_CREDIT_BYTES;
 use twin_transports::server::{GatewayServer, ServerOptions};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
@@ -81,6 +82,15 @@ impl Store {
                 gateway.report(&label(number, device), &json!({"n": 0})).await.unwrap().acked().await.unwrap();
             }
         }
+        // The first sessions were granted up to half of the budget each, and a grant cannot be taken back. Use that
+        // credit up, so that each gateway is left with its share among all sessions.
+        for (number, gateway) in gateways.iter().enumerate() {
+            let messages = BUDGET_BYTES as u64 / 2 / MESSAGE_CREDIT_BYTES + 1;
+            let unchanged = serde_json::from_value::<Value>(json!({"n": 0})).unwrap();
+            let reports = (0..messages).map(|n| Report::new(label(number, n % DEVICES), unchanged.clone()));
+            gateway.report_all(reports.collect()).await.unwrap();
+            gateway.drained().await.unwrap();
+        }
         Self { cluster, disk, gateways, _folder: folder }
     }
 
@@ -120,6 +130,7 @@ async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc
 async fn reports_wait_in_outboxes_while_the_node_has_a_slow_disk_and_arrive_afterwards() {
     let store = Store::open().await;
     let before = store.cluster.stats();
+    let waits_before: Vec<_> = store.gateways.iter().map(|gateway| gateway.status().counters.credit_waits).collect();
     store.disk.be_slow(SLOW);
     let (stop, full) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
     let floods: Vec<_> = store
@@ -174,7 +185,7 @@ async fn reports_wait_in_outboxes_while_the_node_has_a_slow_disk_and_arrive_afte
     for (number, taken) in taken.into_iter().enumerate() {
         let status = store.gateways[number].status();
         assert_eq!((status.backlog_messages, status.dead_letters), (0, 0));
-        assert!(status.counters.credit_waits > 0, "its outbox held what the node had no room for");
+        assert!(status.counters.credit_waits > waits_before[number], "its outbox held what the node had no room for");
         for device in 0..DEVICES.min(taken) {
             let answer = store.cluster.call(&label(number, device), TwinCommand::Read, 0).await.unwrap();
             let CommandAnswer::Document { document, .. } = answer else { panic!("{answer:?}") };
