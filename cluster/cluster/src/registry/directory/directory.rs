@@ -24,6 +24,7 @@ use twin_storage::{FORMAT_READ, GroupReader, RowChange};
 
 use super::aws_sessions::SessionBytes;
 use super::cells::in_another_cell;
+use super::decode_cache::DecodeCache;
 use super::rows::{CellRow, ClusterRow, NodeRow, SiteRow};
 use super::sealed_sites::SealedSites;
 use super::site_rows::SiteCount;
@@ -60,6 +61,8 @@ thread_safe! {
         ready: tokio::sync::watch::Sender<bool>,
         /// Serializes read-modify-write changes of the rows.
         writing: tokio::sync::Mutex<()>,
+        cluster_row: DecodeCache<ClusterRow>,
+        pub(super) node_rows: DecodeCache<Vec<(NodeId, NodeRow)>>,
         pub(super) site_count: SiteCount,
         pub(super) session_bytes: SessionBytes,
         pub(crate) token_cache: TokenCache,
@@ -93,6 +96,8 @@ impl CellDirectory {
             begun: RwLock::default(),
             ready: tokio::sync::watch::Sender::new(false),
             writing: tokio::sync::Mutex::new(()),
+            cluster_row: DecodeCache::new(),
+            node_rows: DecodeCache::new(),
             site_count: SiteCount::default(),
             session_bytes: SessionBytes::default(),
             token_cache: TokenCache::default(),
@@ -148,7 +153,9 @@ impl CellDirectory {
 
     /// The cluster's own row.
     pub(crate) fn cluster(&self) -> Result<ClusterRow, Refusal> {
-        self.get(Family::Cluster, &cluster_family::key(), "cluster")?.ok_or_else(owner_changed)
+        let row = self.reader.get(Family::Cluster, &cluster_family::key()).map_err(unreadable)?;
+        let row = row.ok_or_else(owner_changed)?;
+        self.cluster_row.get(&[&row], || decode("cluster", &row).map_err(unreadable))
     }
 
     /// The first cell's own row.

@@ -9,6 +9,7 @@ mod cells;
 pub(crate) mod certificates;
 pub(crate) mod claim_rules;
 mod console_tokens;
+mod decode_cache;
 mod directory;
 mod edit_tokens;
 mod features;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use twin_consensus::FOUNDING_REPLICA;
 use twin_consensus::peers::ClusterMember;
 use twin_consensus::peers::wire::ClusterIncarnation;
@@ -30,12 +31,11 @@ impl NodeTable<'_> {
     /// All nodes, by number, as committed and applied here.
     pub(crate) fn nodes(self) -> Result<Vec<(NodeId, NodeRow)>, Refusal> {
         let scan = self.directory.reader().scan(Family::Node, &[], None, NODES_MAX).map_err(unreadable)?;
-        scan.rows
-            .iter()
-            .map(|(key, value)| {
-                Ok((node_family::decode(key).map_err(unreadable)?, decode("node", value).map_err(unreadable)?))
-            })
-            .collect()
+        let decode_row = |(key, value): &(Bytes, Bytes)| {
+            Ok((node_family::decode(key).map_err(unreadable)?, decode("node", value).map_err(unreadable)?))
+        };
+        let parts: Vec<_> = scan.rows.iter().flat_map(|(key, value)| [key, value]).collect();
+        self.directory.node_rows.get(&parts, || scan.rows.iter().map(decode_row).collect())
     }
 
     /// All nodes, in the form that other nodes need.
