@@ -12,7 +12,9 @@ use crate::agent::{Agent, until_fridge};
 use crate::process::{Twind, program, released_programs};
 use crate::simulator::built;
 
-const RELEASES: [&str; 2] = ["d63ce038", "c448f35e"];
+/// The releases with an agent whose nodes know no historical readings.
+const BEFORE_HISTORY: [&str; 2] = ["d63ce038", "c448f35e"];
+const LAST_RELEASE: &str = "645a0f67";
 const BACKLOG: u64 = 20;
 
 /// Runs a store rule on these two programs, and then upgrades both during an outage. `meanwhile` runs before the outage.
@@ -57,7 +59,7 @@ fn work_together_and_upgrade(twind: &Path, twin_agent: &Path, meanwhile: impl Fn
 
 #[test]
 fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_upgrade() {
-    for released in RELEASES.into_iter().filter_map(released_programs) {
+    for released in BEFORE_HISTORY.into_iter().chain([LAST_RELEASE]).filter_map(released_programs) {
         work_together_and_upgrade(program(), &released.join("twin-agent"), |_| {});
     }
 }
@@ -70,7 +72,13 @@ fn agent_with_availability_and_history_works_with_a_released_node() {
         agent.ask("PATCH /v1/twins/fridge/reported?at=2026-01-01T00:00:00Z", r#"{"temperature": 4}"#);
         wait_for("the dead letter", || agent.ask("GET /v1/status", "").json(), |status| status["deadLetters"] == 1);
     };
-    for released in RELEASES.into_iter().filter_map(released_programs) {
+    for released in BEFORE_HISTORY.into_iter().filter_map(released_programs) {
         work_together_and_upgrade(&released.join("twind"), &built("twin-agent"), declare);
     }
+}
+
+#[test]
+fn this_agent_works_with_a_node_of_the_last_release() {
+    let Some(released) = released_programs(LAST_RELEASE) else { return };
+    work_together_and_upgrade(&released.join("twind"), &built("twin-agent"), |_| {});
 }

@@ -12,7 +12,7 @@ use twin_testkit::blocking::wait_for;
 use super::reporting::addresses;
 use super::three::{Three, answer};
 use crate::process::{program, released_programs};
-use crate::simulator::Simulator;
+use crate::simulator::{Simulator, built};
 
 /// The number of rows that each step adds to the recording.
 const ROWS: u64 = 20;
@@ -211,6 +211,21 @@ fn upgraded_cluster_moves_no_replica_and_can_downgrade_until_balancing_is_on() {
     restart_as(&mut three, 2, program());
     wait_for("balancing is on", || enable(&three), |status| status["movesReplicas"] == true);
     wait_for("a further reminder", || remind(&three, 16), |status| *status < 300);
+}
+
+#[test]
+fn last_release_upgrades_and_downgrades_node_by_node() {
+    let Some(released) = released_programs("645a0f67") else { return };
+    let released = released.join("twind");
+    let mut three = Three::start_program(&released, None, &[]);
+    let mut replay = GrowingReplay::new(built("twin-sim").parent().unwrap(), &three, &addresses(&three));
+    move_to_new_cell(&three);
+    replay.check_progress(&three);
+
+    for (at, next) in [(0, program()), (1, program()), (0, &released), (2, program()), (0, program())] {
+        restart_as(&mut three, at, next);
+        replay.check_progress(&three);
+    }
 }
 
 fn upgrade_node_by_node(release: Release) {
