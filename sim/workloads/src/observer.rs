@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use twin_client::{EventFilter, Notice};
 
-use crate::counters::{CELL_REMOVED, EVENTS, EVENTS_ARRIVE, MONOTONIC, OBSERVED, ONCE};
+use crate::counters::{CELL_REMOVED, EVENTS, EVENTS_ARRIVE, MONOTONIC, NOT_LOST, OBSERVED, ONCE};
 use crate::device::{Device, Known, Reading};
 use crate::json::{items, number, text};
 use crate::ledger::{check, check_count, event, poll, report, retry, tally};
@@ -38,6 +38,8 @@ impl Observer {
                 let twin = self.twins.get_mut(text(&data["deviceId"])).expect("the filter selects known devices");
                 if event.name == "reported" {
                     twin.check_report(&data);
+                } else if data["name"] == "twinmesh.lost" {
+                    check(NOT_LOST, false, || format!("the gateway announces a loss: {data}"));
                 } else {
                     twin.events.insert(number(&data["payload"]));
                 }
