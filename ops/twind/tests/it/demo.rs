@@ -6,12 +6,13 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Request};
+use twin_node_harness::Process;
 use twin_sim::store::rest_client;
-use twin_testkit::blocking::wait_for;
+use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
 use crate::collector::Collector;
-use crate::process::twind;
+use crate::process::{program, twind};
 use crate::spans::spans;
 
 /// Runs a small, short demo, and returns its stdout.
@@ -149,15 +150,16 @@ fn demo_chain_has_offline_store_alarm_and_late_rollout() {
 
 #[test]
 fn demo_removes_its_temporary_directory_on_sighup() {
-    let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
-    let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
-    let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let line = lines.find(|line| line.contains("$(cat ")).unwrap();
+    // Under `nohup`, the demo would inherit an ignored SIGHUP.
+    let mut command = Command::new("env");
+    command.arg("--default-signal=HUP").arg(program());
+    command.args("demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0".split(' '));
+    let mut running = Process::start(command.env("TWIND_MEMORY", "320MiB").stdin(Stdio::null()));
+    let line = running.output().lines().map_while(Result::ok).find(|line| line.contains("$(cat ")).unwrap();
     let token_file = line.split("$(cat ").nth(1).and_then(|rest| rest.split(')').next()).unwrap();
     assert!(Path::new(token_file).exists());
-    assert!(Command::new("kill").args(["-HUP", &running.id().to_string()]).status().unwrap().success());
-    assert!(running.wait().unwrap().success());
+    running.signal("-HUP");
+    assert!(until("the demo exits", || running.try_wait().unwrap()).success());
     assert!(!Path::new(token_file).parent().unwrap().exists(), "{token_file}");
 }
 
