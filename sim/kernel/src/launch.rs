@@ -22,6 +22,9 @@ pub(crate) const TRACE_VARIABLE: &str = "TWINMESH_TRACE";
 pub(crate) const FOLDER: &str = "/proc/self/fd/0";
 pub(crate) const RESULT_FILE: &str = ".result";
 const OUTPUT_FILE: &str = ".output";
+/// Has the allocator keep freed memory, which saves page faults. With fewer arenas, a starting thread would race with the running one.
+const ALLOCATOR_SETTINGS: &str =
+    "glibc.malloc.tcache_count=200:glibc.malloc.mmap_threshold=0x2000000:glibc.malloc.trim_threshold=0x10000000";
 
 /// The CPUs on which no simulation runs.
 static FREE_CPUS: LazyLock<Mutex<Vec<usize>>> = LazyLock::new(|| Mutex::new(usable_cpus()));
@@ -58,7 +61,7 @@ impl Launch {
         let folder = tempfile::Builder::new().prefix("twinmesh-simulation-").tempdir()?;
         let output = File::options().create(true).append(true).open(folder.path().join(OUTPUT_FILE))?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(&self.arguments).env("TMPDIR", FOLDER);
+        command.args(&self.arguments).env("TMPDIR", FOLDER).env("GLIBC_TUNABLES", ALLOCATOR_SETTINGS);
         // Ctrl-C is for the parent, whose end kills the simulation.
         command.process_group(0);
         command.stdin(File::open(folder.path())?).stdout(output.try_clone()?).stderr(output);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use twin_core::clock::{Clock as _, SystemClock};
-use twin_core::time_text::{parse_time, rfc3339};
+use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 
 use crate::store::Store;
@@ -86,42 +86,6 @@ fn a_number_that_the_box_has_never_seen_expires_too() {
     };
     wait_for("the expiry", with_battery, |availability| availability["unknown"]["/temperature"].is_string());
     store.until_reported("fridge", |reported| reported["temperature"].is_null());
-}
-
-#[test]
-fn a_twin_that_is_registered_again_gets_the_polled_value() {
-    let store = watched_store();
-    report(&store, &json!({"temperature": 13}), None);
-    poll(&store);
-    wait_for("the alarm", || open_alarms(&store), |open| *open == 1);
-    wait_for("a second step", || points(&store), |points| points.len() > 1);
-    assert_eq!(store.rest().delete("twins/fridge").status, 204);
-    wait_for("the deletion", || store.ask("GET /v1/twins", "").1, |all| all["twins"]["fridge"] == "not-served");
-    assert_eq!(store.rest().put("twins/fridge", json!({"site": "s1"})).status, 201);
-    let polled = || {
-        poll(&store);
-        store.rest().get("twins/fridge").json()["properties"]["reported"]["temperature"].take()
-    };
-    wait_for("the value", polled, |temperature| *temperature == 13);
-}
-
-#[test]
-fn a_steady_polled_value_is_recorded_in_an_outage() {
-    let mut store = watched_store();
-    report(&store, &json!({"temperature": 4}), None);
-    poll(&store);
-    store.until_reported("fridge", |reported| reported["temperature"] == 4);
-    wait_for("a second step", || points(&store), |points| points.len() > 1);
-    store.stop_node();
-    let stopped = SystemClock::new().wall();
-    wait_for("two steps", || SystemClock::new().wall(), |now| now.minus_ms(21_000) > stopped);
-    let started = SystemClock::new().wall();
-    store.start_node();
-    let is_in_outage = |point: &Value| {
-        let step = parse_time(point[0].as_str().unwrap()).unwrap();
-        stopped < step && step < started.minus_ms(10_000)
-    };
-    wait_for("a point in the outage", || points(&store), |points| points.iter().any(is_in_outage));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use twin_backup::BackupReader;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{NodeOptions, RunnerCommand};
 use twin_node_harness::start_node;
+use twin_testkit::test_size;
 
 use crate::cells::{answered, put, three_with};
 use crate::cells_moves::move_to;
@@ -63,7 +64,7 @@ impl Traffic {
     fn tour(&self, first: usize, visit: impl Fn(&str)) {
         for (site, _) in SITES.into_iter().cycle().skip(first).take_while(|_| !self.is_over.load(Relaxed)) {
             visit(site);
-            std::thread::sleep(Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(test_size(50, 10)));
         }
     }
 

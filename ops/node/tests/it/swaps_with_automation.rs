@@ -13,7 +13,7 @@ fn desired(client: &Client, twin: &str) -> Value {
     json!([desired["fan"], desired["price"]])
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn replacing_or_moving_a_device_does_not_copy_values_set_by_rules() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

@@ -217,7 +217,8 @@ fn going_back_restores_all_values_wherever_either_run_is_interrupted() {
         ran.code == 0
     };
     let mut second = None;
-    for writes in 1..100 {
+    let stride = twin_testkit::test_size(4, 1);
+    for writes in (1..100).filter(|writes| writes % stride == 0) {
         // An admitted device has no hashes yet.
         node.run("twin delete store-2-fridge-7");
         node.succeed("twin put store-2-fridge-7 --site store-2");

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
 use twin_backup::{BackupFrame, BackupManifest, BackupWriter};
@@ -25,8 +25,10 @@ pub(crate) struct Moto {
 impl Moto {
     /// `None`: there is none here, which is said.
     pub(crate) fn start() -> Option<Self> {
-        let there = Command::new("moto_server").arg("--help").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if !there.is_ok_and(|status| status.success()) {
+        static IS_INSTALLED: LazyLock<bool> = LazyLock::new(|| {
+            Command::new("moto_server").arg("--help").output().is_ok_and(|output| output.status.success())
+        });
+        if !*IS_INSTALLED {
             skipped("backups to an object store: no moto_server here");
             return None;
         }

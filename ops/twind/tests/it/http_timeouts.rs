@@ -27,7 +27,7 @@ fn send_slowly(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
     }
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn slow_request_head_or_body_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());

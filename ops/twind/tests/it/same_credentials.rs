@@ -14,7 +14,7 @@ fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
     Some((why, seconds))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateways_sharing_credentials_displace_each_other_with_growing_backoff() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let node = Twind::start(dirs[0].path());

@@ -3,7 +3,6 @@
 use std::fmt::Debug;
 use std::time::Instant;
 
-use crate::limits::BLOCKING_PAUSE_MAX;
 use crate::wait::{Outcome, Wait};
 
 /// Calls `probe` until it returns `true`, `Some` or `Ok`, and returns the value.
@@ -12,7 +11,7 @@ use crate::wait::{Outcome, Wait};
 #[track_caller]
 #[allow(clippy::disallowed_methods, reason = "a test waits for real processes")]
 pub fn until<O: Outcome>(what: &str, mut probe: impl FnMut() -> O) -> O::Value {
-    let wait = Wait::new(what, BLOCKING_PAUSE_MAX);
+    let wait = Wait::new(what);
     let started = Instant::now();
     loop {
         let pause = match probe().into_result() {

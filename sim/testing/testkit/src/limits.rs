@@ -6,10 +6,8 @@ use std::time::Duration;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Shortest pause between two probes.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// Longest pause in an async wait, whose probe usually reads memory.
-pub(crate) const ASYNC_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// Longest pause in a blocking wait, whose probe is usually a request that costs an unoptimised node milliseconds.
-pub(crate) const BLOCKING_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Longest pause. A probe is often a request, which costs an unoptimised node a millisecond.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Between those bounds, a pause is the time waited so far divided by this.
 pub(crate) const PAUSE_DIVISOR: u32 = 4;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{ASYNC_PAUSE_MAX, PAUSE_DIVISOR, PAUSE_MIN, TIMEOUT};
+use crate::limits::{PAUSE_DIVISOR, PAUSE_MAX, PAUSE_MIN, TIMEOUT};
 
 /// The result of one probe. `true`, `Some` and `Ok` end the wait.
 pub trait Outcome {
@@ -46,7 +46,7 @@ impl<T, E: Debug> Outcome for Result<T, E> {
 /// Panics after two minutes on Tokio's clock, with `what`, the caller's location and the last result.
 #[track_caller]
 pub fn until<O: Outcome>(what: &str, mut probe: impl FnMut() -> O) -> impl Future<Output = O::Value> {
-    let wait = Wait::new(what, ASYNC_PAUSE_MAX);
+    let wait = Wait::new(what);
     async move {
         let started = Instant::now();
         loop {
@@ -66,7 +66,7 @@ pub fn wait_for<T: Debug>(
     mut read: impl AsyncFnMut() -> T,
     mut accept: impl FnMut(&T) -> bool,
 ) -> impl Future<Output = T> {
-    let wait = Wait::new(what, ASYNC_PAUSE_MAX);
+    let wait = Wait::new(what);
     async move {
         let started = Instant::now();
         loop {
@@ -83,20 +83,19 @@ pub fn wait_for<T: Debug>(
 pub(crate) struct Wait<'a> {
     what: &'a str,
     caller: &'static Location<'static>,
-    pause_max: Duration,
 }
 
 impl<'a> Wait<'a> {
     #[track_caller]
-    pub(crate) fn new(what: &'a str, pause_max: Duration) -> Self {
-        Self { what, caller: Location::caller(), pause_max }
+    pub(crate) fn new(what: &'a str) -> Self {
+        Self { what, caller: Location::caller() }
     }
 
     /// Returns the pause before the next probe, or panics if the wait has timed out.
     pub(crate) fn next_pause(&self, waited: Duration, last: &dyn Debug) -> Duration {
-        let Self { what, caller, pause_max } = self;
+        let Self { what, caller } = self;
         assert!(waited < TIMEOUT, "{caller}: timed out after {TIMEOUT:?} waiting for: {what}; last result: {last:?}");
-        (waited / PAUSE_DIVISOR).clamp(PAUSE_MIN, *pause_max)
+        (waited / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 }
 

@@ -460,24 +460,28 @@ fn play(seed: u64, end: End) {
     }
 }
 
+fn play_seeds(seeds: std::ops::Range<u64>, end: End) {
+    seeds.step_by(twin_testkit::test_size(2, 1)).for_each(|seed| play(seed, end));
+}
+
 #[test]
 fn after_random_faults_the_uplink_settles_on_one_holder() {
-    (0..60).for_each(|seed| play(seed, End::Whole));
+    play_seeds(0..60, End::Whole);
 }
 
 #[test]
 fn a_partitioned_lan_has_one_holder_and_the_other_half_connects_directly() {
-    (1000..1020).for_each(|seed| play(seed, End::Halves));
+    play_seeds(1000..1020, End::Halves);
 }
 
 #[test]
 fn an_unreachable_gateway_does_not_keep_the_uplink_even_if_pinned() {
-    (2000..2030).for_each(|seed| play(seed, End::DeafPin));
+    play_seeds(2000..2030, End::DeafPin);
 }
 
 #[test]
 fn an_isolated_gateway_does_not_win_the_uplink_when_the_holder_answers_late() {
-    (3000..3030).for_each(|seed| play(seed, End::Alone));
+    play_seeds(3000..3030, End::Alone);
 }
 
 #[test]

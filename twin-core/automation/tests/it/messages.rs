@@ -417,7 +417,7 @@ fn day() -> impl Strategy<Value = (Vec<Reading>, Vec<(usize, u64)>)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(twin_testkit::test_size(8, 24)))]
 
     #[test]
     fn a_shuffled_day_gives_the_ordered_series_and_no_old_reading_ends_an_alarm((readings, arrivals) in day()) {

@@ -95,6 +95,8 @@ fn leaders(cluster: &ClusterModel) -> Vec<u64> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(twin_testkit::test_size(64, 256)))]
+
     #[test]
     fn random_placements_converge_to_even_replica_and_leader_counts(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
         let cells: Vec<[u64; 3]> = cells.into_iter().map(|voters| voters.try_into().unwrap()).collect();

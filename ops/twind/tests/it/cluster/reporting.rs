@@ -41,7 +41,7 @@ impl Reporting {
                 let receipt = gateway.report(&device, &json!({"n": number})).await.unwrap();
                 receipt.acked().await.unwrap();
                 its_acked.store(number, Ordering::Relaxed);
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(Duration::from_millis(twin_testkit::test_size(100, 20))).await;
             }
         });
         Self { acked, stop, task, _state: state }

@@ -43,6 +43,7 @@ impl BackOffice {
                     std::thread::sleep(Duration::from_millis(20));
                 }
                 its_done.store(value, Ordering::Relaxed);
+                std::thread::sleep(twin_testkit::test_size(Duration::from_millis(20), Duration::ZERO));
                 if its_stop.load(Ordering::Relaxed) {
                     return;
                 }

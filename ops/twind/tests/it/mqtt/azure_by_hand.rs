@@ -428,7 +428,7 @@ fn device_may_answer_a_call_with_a_negative_or_very_large_status() {
     }
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn connection_closes_when_the_token_expires_or_the_device_is_disabled() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir.path().join("data"));

@@ -73,7 +73,7 @@ fn fleet_that_reconnects_at_once_after_a_restart_is_admitted() {
     });
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn connection_without_a_valid_connect_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

@@ -3,3 +3,4 @@ mod planted;
 mod program;
 mod replay;
 mod scenarios;
+mod series;

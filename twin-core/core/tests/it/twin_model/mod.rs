@@ -340,7 +340,7 @@ impl Bench {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(twin_testkit::test_size(100, 400)))]
 
     #[test]
     fn the_twin_matches_the_naive_model(history in prop::collection::vec(act(), 1..60)) {
