@@ -22,7 +22,7 @@ pub(crate) const TRACE_VARIABLE: &str = "TWINMESH_TRACE";
 pub(crate) const FOLDER: &str = "/proc/self/fd/0";
 pub(crate) const RESULT_FILE: &str = ".result";
 const OUTPUT_FILE: &str = ".output";
-/// Has the allocator keep freed memory, which saves page faults. With fewer arenas, a starting thread would race with the running one.
+/// Has the allocator keep freed memory, which saves page faults. Do not limit its arenas: with one, seeds do not replay.
 const ALLOCATOR_SETTINGS: &str =
     "glibc.malloc.tcache_count=200:glibc.malloc.mmap_threshold=0x2000000:glibc.malloc.trim_threshold=0x10000000";
 

@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn each_state_is_checked_once() {
-        let mut span = Valid::<Span>::default();
+        let mut span = Valid::new(Span::default());
         assert_eq!([span.checks.get(), span.checks.get()], [1, 1]);
 
         span.end = 5;
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "self.start <= self.end is false for 5 and 0")]
     fn a_read_after_an_invalid_change_panics() {
-        let mut span = Valid::<Span>::default();
+        let mut span = Valid::new(Span::default());
         span.start = 5;
         std::hint::black_box(span.end);
     }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "self.start <= self.end is false for 5 and 0")]
     fn a_change_that_would_hide_an_invalid_state_panics() {
-        let mut span = Valid::<Span>::default();
+        let mut span = Valid::new(Span::default());
         span.start = 5;
         span.end = 6;
     }

@@ -12,7 +12,7 @@ use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
 use crate::collector::Collector;
-use crate::process::{program, twind};
+use crate::process::{command_of, program, twind};
 use crate::spans::spans;
 
 /// Runs a small, short demo, and returns its stdout.
@@ -151,10 +151,10 @@ fn demo_chain_has_offline_store_alarm_and_late_rollout() {
 #[test]
 fn demo_removes_its_temporary_directory_on_sighup() {
     // Under `nohup`, the demo would inherit an ignored SIGHUP.
-    let mut command = Command::new("env");
-    command.arg("--default-signal=HUP").arg(program());
+    let mut command = command_of(Path::new("env"), &["--default-signal=HUP"]);
+    command.arg(program());
     command.args("demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0".split(' '));
-    let mut running = Process::start(command.env("TWIND_MEMORY", "320MiB").stdin(Stdio::null()));
+    let mut running = Process::start(command.stdin(Stdio::null()));
     let line = running.output().lines().map_while(Result::ok).find(|line| line.contains("$(cat ")).unwrap();
     let token_file = line.split("$(cat ").nth(1).and_then(|rest| rest.split(')').next()).unwrap();
     assert!(Path::new(token_file).exists());

@@ -41,7 +41,7 @@ pub fn twind(args: &[&str]) -> Command {
 
 /// Builds a command for `program` without the environment variables that would configure it, and with a fixed memory
 /// budget.
-fn command_of(program: &Path, args: &[&str]) -> Command {
+pub fn command_of(program: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(args).env_remove("RUST_LOG").env("TWIND_MEMORY", "320MiB");
     without_traces(&mut command);

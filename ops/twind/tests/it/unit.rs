@@ -77,7 +77,7 @@ fn unit_restarts_on_watchdog_timeout_and_healthy_node_pings() {
     let watchdog_us = watchdog.as_micros().to_string();
     let variables = [("NOTIFY_SOCKET", path.as_os_str()), ("WATCHDOG_USEC", watchdog_us.as_ref())];
     let node = Twind::start_with_env(&dir.path().join("data"), &variables);
-    // One ping is enough here. `supervisor.rs` tests repeated pings, with a shorter timeout.
+    // One ping is enough here. `daemon.rs` tests repeated pings, with a shorter timeout.
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut message = [0; 4096];
     while !message.starts_with(b"WATCHDOG=1") {

@@ -1,6 +1,6 @@
 //! The size of tests that would be too slow for every run.
 
-/// Returns `usual`, or `full` if `TWINMESH_FULL_SIZE` is set, as it is in `.ci/run all`.
+/// Returns `usual`, or `full` if `TWINMESH_FULL_SIZE` is 1, as it is in `.ci/run all`.
 pub fn test_size<T>(usual: T, full: T) -> T {
-    if std::env::var_os("TWINMESH_FULL_SIZE").is_some() { full } else { usual }
+    if std::env::var_os("TWINMESH_FULL_SIZE").is_some_and(|value| value == "1") { full } else { usual }
 }
