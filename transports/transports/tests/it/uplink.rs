@@ -461,7 +461,9 @@ fn play(seed: u64, end: End) {
 }
 
 fn play_seeds(seeds: std::ops::Range<u64>, end: End) {
-    seeds.step_by(twin_testkit::test_size(2, 1)).for_each(|seed| play(seed, end));
+    // Consecutive seeds, since `play` derives a store's size from the seed's remainder.
+    let count = (seeds.end - seeds.start) as usize / twin_testkit::test_size(2, 1);
+    seeds.take(count).for_each(|seed| play(seed, end));
 }
 
 #[test]
