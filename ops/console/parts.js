@@ -115,6 +115,7 @@ const marks = {
   refused: [['yellow', box], ['on-yellow', 'M4.5 11.5l7-7']],
   late: [['yellow', box], ['on-yellow', 'M8 3.8v4.7h3.4']],
   silent: [['yellow', box], ['on-yellow', 'M5 5l6 6m0-6l-6 6']],
+  unshared: [['yellow', box], ['on-yellow', 'M5 4v8M8 4v8M11 4v8']],
   backlog: [['yellow', box], ['on-yellow', 'M4 5h8M4 8h8M4 11h8']],
   pending: [['line', ring]],
   delivered: [['line', ring], ['ink', 'M8 2a6 6 0 0 0 0 12z']],

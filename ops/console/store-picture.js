@@ -13,14 +13,14 @@ const way = (isCut, text) => h('div', { class: isCut ? 'way broken' : 'way' }, i
 
 /** @param {import('./types.d.ts').Site} site @param {import('./types.d.ts').TwinCounts | null} counts */
 export function picture({ id, uplink, gateways, place }, counts) {
-  const one = uplink.mode === 'one', holder = gateways.find(gateway => gateway.name === uplink.holder);
+  const one = uplink.mode === 'one' && (uplink.connections ?? 0) <= 1, holder = gateways.find(gateway => gateway.name === uplink.holder);
   const isCut = one ? !holder?.connected : !gateways.some(gateway => gateway.connected), trip = holder?.status?.roundTripMs;
   const cell = isLimited() ? undefined : place;
   const most = Math.max(1, ...gateways.map(gateway => gateway.status?.devices ?? 0));
   return h('div', { class: 'picture' },
     box(cell ? `Cell ${cell.cell}` : 'Cluster', cell?.node && `leader: ${cell.node}`,
       counts && (counts.unapplied ? ['values pending for ', link(devicesOf(id, 'unapplied'), many(counts.unapplied, 'device'))] : 'no pending values')),
-    way(isCut, !one ? many(uplink.connections, 'connection') : trip == null ? '' : `${Math.round(trip)} ms`),
+    way(isCut, !one && uplink.connections ? many(uplink.connections, 'connection') : trip == null ? '' : `${Math.round(trip)} ms`),
     one && [box(holder ? `Proxy ${holder.name}` : 'No gateway', 'connects the store', holder?.title), way(false, '')],
     h('ul', { 'aria-label': 'Gateways and their queues' }, gateways.map(gateway => row(id, gateway, most, counts))));
 }

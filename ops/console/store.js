@@ -115,7 +115,7 @@ export const store = {
           ['Proxy', uplink.holder ? `${uplink.holder}${uplink.since ? `, since ${when(uplink.since)}` : ''}` : 'none'],
           ['Reason', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway has offered to be the proxy yet'],
           ['Preferred proxy', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? ` (${lacks[uplink.proxyLacks] ?? uplink.proxyLacks})` : ''}` : 'none'],
-          ['Connections', count(uplink.connections)],
+          ['Connections', count(uplink.connections), (uplink.connections ?? 0) > 1 ? ', so the uplink is not shared' : ''],
         ])),
         place && !isLimited() && section('Placement', facts([
           ['Cell', may('operate') ? link(to('cluster'), place.cell) : place.cell, place.node ? `, led by ${place.node}` : ', without a leader'],

@@ -23,6 +23,7 @@ export const kinds = {
   silent: { problem: 'partly-offline', name: 'partly offline' },
   unregistered: { problem: 'refused-devices', name: 'with unregistered devices' },
   backlog: { problem: 'backlog', name: 'with a backlog' },
+  unshared: { problem: 'uplink-not-shared', name: 'without a shared uplink' },
   unknown: { problem: '', name: 'with other problems' },
   planned: { problem: 'planned', name: 'being installed', isState: true },
   closed: { problem: 'closed', name: 'closed', isState: true },

@@ -458,3 +458,5 @@ pub const RESTORES_KEPT: usize = 64;
 
 /// Longest delay of a background job whose wake-up was lost. Each scan reads the rows of all jobs of a kind.
 pub const DRIVER_RESCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest reason that is kept of a gateway that cannot share an uplink: a sentence with a few addresses.
+pub(crate) const LAN_PROBLEM_BYTES_MAX: usize = 400;

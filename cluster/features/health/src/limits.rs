@@ -79,3 +79,5 @@ pub(crate) const LAPSE_NAMES_BYTES_MAX: usize = 160;
 
 /// Sites whose lapses are written at the same time, so that their entries share a flush.
 pub(crate) const LAPSE_SITES_AT_ONCE: usize = 16;
+/// Gateways whose reasons a site's problem `uplink-not-shared` quotes. They usually have the same one.
+pub(crate) const LAN_PROBLEMS_LISTED_MAX: usize = 3;

@@ -1,14 +1,14 @@
 //! The one verdict on a site's health, which every screen, command and metric shows. No I/O.
 
 use twin_automation::LapseCause;
-use twin_cluster::{FaultCount, GatewayView, SiteCounts};
+use twin_cluster::{FaultCount, GatewayView, SiteCounts, SiteView};
 use twin_core::alarm::Severity;
 use twin_core::ids::{GatewayId, MQTT_GATEWAY, TwinId};
 use twin_core::numbers::WallTime;
 
 use crate::facts::{OpenAlarms, SiteFacts};
 use crate::lapses::LapseCount;
-use crate::limits::BACKLOG_AGE_MS;
+use crate::limits::{BACKLOG_AGE_MS, LAN_PROBLEMS_LISTED_MAX};
 
 /// The kinds of problems, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +41,8 @@ pub enum ProblemKind {
     RenamedDevices,
     /// Messages have been waiting in gateways for long.
     Backlog,
+    /// The site should have one uplink, but several gateways are connected directly.
+    UplinkNotShared,
     /// The site has not opened yet.
     Planned,
     /// The site is closed for some days.
@@ -51,7 +53,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Offline,
         Self::Alarms,
         Self::Unwatched,
@@ -66,6 +68,7 @@ impl ProblemKind {
         Self::RefusedDevices,
         Self::RenamedDevices,
         Self::Backlog,
+        Self::UplinkNotShared,
         Self::Planned,
         Self::Closed,
         Self::Archived,
@@ -88,6 +91,7 @@ impl ProblemKind {
             Self::RefusedDevices => "refused-devices",
             Self::RenamedDevices => "renamed-devices",
             Self::Backlog => "backlog",
+            Self::UplinkNotShared => "uplink-not-shared",
             Self::Planned => "planned",
             Self::Closed => "closed",
             Self::Archived => "archived",
@@ -148,6 +152,7 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
         });
     }
     found.extend(outboxes(gateways, now));
+    found.extend(unshared_uplink(facts.site));
     for (cause, count) in facts.lapses.into_iter().flatten() {
         if !found.iter().any(|problem| explains(problem.kind, *cause)) {
             found.push(unwatched(*cause, count));
@@ -363,6 +368,29 @@ fn outboxes(gateways: &[GatewayView], now: WallTime) -> impl Iterator<Item = Pro
         Problem { since: Some(now.minus_ms(oldest_ms)), ..Problem::new(ProblemKind::Backlog, count, message, remedy) }
     });
     refused.into_iter().chain(backlog)
+}
+
+/// Judges the uplink by the sessions' routes, not by the elected proxy. The gateways that say why come first.
+fn unshared_uplink(site: &SiteView) -> Option<Problem> {
+    let uplink = Some(&site.uplink).filter(|uplink| uplink.one && uplink.connections > 1)?;
+    let is_proxy = |gateway: &GatewayView| uplink.holder.as_ref() == Some(&gateway.name) && gateway.is_on_lan;
+    let mut direct: Vec<_> =
+        site.gateways.iter().filter(|gateway| gateway.has_own_link && !is_proxy(gateway)).collect();
+    direct.sort_by_key(|gateway| gateway.lan_problem.is_none());
+
+    let reason = |gateway: &&GatewayView| match &gateway.lan_problem {
+        Some(problem) => format!("{}: {problem}", gateway.name),
+        None if gateway.can_share_uplink => format!("{}: is not connected through a proxy yet", gateway.name),
+        None => format!("{}: sharing is turned off, or needs a newer agent", gateway.name),
+    };
+    let reasons: Vec<String> = direct.iter().take(LAN_PROBLEMS_LISTED_MAX).map(reason).collect();
+    let message = format!(
+        "The uplink is not shared: {} gateways are connected directly. {}.",
+        uplink.connections,
+        reasons.join("; ")
+    );
+    let remedy = "No data is lost. Check that the boxes are on one subnet and reach each other’s LAN port, or set the site’s uplink to `each`.";
+    Some(Problem::new(ProblemKind::UplinkNotShared, direct.len() as u64, message, remedy))
 }
 
 /// `1 device is`, or `1,200 devices are`.

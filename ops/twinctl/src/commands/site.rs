@@ -41,7 +41,15 @@ fn uplink_in_words(site: &Site) -> String {
     };
     let pinned =
         uplink.proxy.as_deref().map_or_else(String::new, |name| format!(", pinned to {}{lack}", printable(name)));
-    format!("  one uplink, held by {holder}{pinned}")
+    let is_holder_offline =
+        |gateway: &Gateway| uplink.holder.as_ref() == Some(&gateway.name) && gateway.connected == Some(false);
+    match uplink.connections {
+        Some(connections @ 2..) => {
+            format!("  one uplink wanted, but {connections} gateways are connected directly{pinned}")
+        }
+        _ if site.gateways.iter().any(is_holder_offline) => format!("  one uplink, last held by {holder}{pinned}"),
+        _ => format!("  one uplink, held by {holder}{pinned}"),
+    }
 }
 
 /// Describes the uplink after it was set, also confirming when each gateway has its own.

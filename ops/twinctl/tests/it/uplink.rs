@@ -4,7 +4,7 @@ use crate::server::{Server, json};
 use crate::twinctl::Operator;
 
 /// Test cases: the arguments, the part of the request that they produce, the node's state afterwards, and the expected output.
-const CASES: [(&str, &str, &str, &str); 7] = [
+const CASES: [(&str, &str, &str, &str); 9] = [
     (
         "--uplink one",
         r#""mode":"one""#,
@@ -30,6 +30,13 @@ const CASES: [(&str, &str, &str, &str); 7] = [
         "  one uplink, held by g2, pinned to g4, which will take over within a minute",
     ),
     ("--any-proxy", r#""proxy":null"#, r#""mode":"one","holder":"g2""#, "  one uplink, held by g2"),
+    (
+        "--uplink one",
+        r#""mode":"one""#,
+        r#""mode":"one","holder":"g2","connections":3"#,
+        "  one uplink wanted, but 3 gateways are connected directly",
+    ),
+    ("--uplink one", r#""mode":"one""#, r#""mode":"one","holder":"g5""#, "  one uplink, last held by g5"),
     ("--uplink each", r#""mode":"each""#, r#""mode":"each""#, "  each gateway has its own uplink"),
     (
         "--proxy g4",
@@ -42,7 +49,7 @@ const CASES: [(&str, &str, &str, &str); 7] = [
 #[test]
 fn one_gateway_holds_the_uplink_a_certain_one_or_any_until_each_has_its_own_again() {
     let site = |uplink: &str| {
-        let gateways = r#"[{"name":"g4","connected":true}]"#;
+        let gateways = r#"[{"name":"g4","connected":true},{"name":"g5","connected":false}]"#;
         format!(r#"{{"id":"s","enrolment":"open","cell":1,"epoch":2,"uplink":{{{uplink}}},"gateways":{gateways}}}"#)
     };
     let server = Server::start(CASES.map(|(_, _, uplink, _)| json("200 OK", &site(uplink))));

@@ -129,7 +129,8 @@ pub struct Uplink {
     pub mode: String,
     /// The preferred gateway for holding the shared uplink; null for no preference.
     pub proxy: Option<String>,
-    /// The gateway that holds the shared uplink; null if none does, or if the mode is `each`.
+    /// The gateway that was last elected to hold the shared uplink; null if there is none, or if the mode is `each`. The uplink is shared only
+    /// while `connections` is 1.
     pub holder: Option<String>,
     /// Increases each time the shared uplink moves to another gateway.
     #[serde(default)]
@@ -166,8 +167,8 @@ pub enum UplinkMode {
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
     /// `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
-    /// `held`, `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds. A site whose first kind is `planned`, `closed` or
-    /// `archived` needs no attention.
+    /// `held`, `refused-devices`, `renamed-devices`, `backlog` or `uplink-not-shared`. Later releases may add kinds. A site whose first kind is
+    /// `planned`, `closed` or `archived` needs no attention.
     pub kind: String,
     /// Number of affected gateways, devices, alarms or messages.
     #[serde(default)]

@@ -18,7 +18,9 @@ use crate::frames::link::{Ping, Pong};
 use crate::frames::readings::{self, GET_KIND, Get, VIEWS_KIND, Views};
 use crate::frames::session::{Challenge, Credit, Heartbeat, Hello, Notice, Open, Proof, Refused, Welcome};
 use crate::frames::survey::{Survey, SurveyAnswer};
-use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, NeighbourAnswer, NeighbourAsked, Release, Uplink};
+use crate::frames::uplink::{
+    Claim, HolderAnswer, HolderAsked, LanStatus, NeighbourAnswer, NeighbourAsked, Release, Uplink,
+};
 use crate::limits::{
     ATTACH_ITEMS_MAX, BATCH_MESSAGES_MAX, DATAGRAM_BYTES_MAX, DESIRED_ITEMS_MAX, FEATURE_REQUEST_BYTES_MAX,
     FRAME_DEPTH_MAX, FRAME_HEADER_BYTES, NEIGHBOURS_MAX, READ_TWINS_MAX, SURVEY_NODES_MAX,
@@ -104,6 +106,7 @@ frames! {
     48 => SurveyAnswer,
     49 => AttachQuota,
     50 => AttachWanted,
+    51 => LanStatus,
 }
 
 impl Frame {

@@ -8,7 +8,7 @@ use crate::limits::NEIGHBOURS_MAX;
 
 record! {
     /// Node to gateway, on the control stream: the state of the site's shared uplink. Sent only to a gateway whose
-    /// hello has a LAN address.
+    /// hello has a LAN address, or that has sent a [`LanStatus`].
     #[derive(Clone, Debug, PartialEq, Eq, Default)]
     pub struct Uplink {
         /// Whether one gateway holds the uplink for all. If `false`, each has its own.
@@ -59,6 +59,16 @@ record! {
         pub name: GatewayName,
         /// The `host:port` at which the other gateways reach it.
         pub address: String,
+    }
+}
+
+record! {
+    /// Gateway to node, on control: the gateway can share an uplink, and wants to get each [`Uplink`]. Sent when a session
+    /// opens, and when the problem changes. Nodes of earlier releases skip it.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LanStatus {
+        /// Why the gateway cannot share an uplink now, for operators.
+        pub problem: Option<String>,
     }
 }
 

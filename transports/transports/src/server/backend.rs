@@ -20,7 +20,7 @@ use crate::frames::device::Call;
 use crate::frames::fleet::{Enrol, EnrolAnswer};
 use crate::frames::session::Heartbeat;
 use crate::frames::survey::{Survey, SurveyAnswer};
-use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, Release, Uplink};
+use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, LanStatus, Release, Uplink};
 use crate::link::LinkRoute;
 
 /// The message to gateways whose node is no longer the active one.
@@ -227,6 +227,11 @@ pub trait SessionBackend: Send + Sync + 'static {
     /// and keep them. If empty, they know only the nodes in their options.
     fn gateway_addresses(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Takes a gateway's status on its LAN. [`Downlink::uplink`] answers the first one of a session.
+    fn lan_status(&self, gateway: &GatewayId, status: LanStatus) {
+        let _ = (gateway, status);
     }
 
     /// Takes a gateway's claim to its site's uplink. [`Downlink::uplink`] answers it.

@@ -75,6 +75,7 @@ impl<B: SessionBackend> ServerSession<B> {
                 };
                 self.backend.ask_feature(&self.gateway, &feature, body, Box::new(reply));
             }
+            Frame::LanStatus(status) => self.backend.lan_status(&self.gateway, status),
             Frame::Claim(claim) => self.backend.uplink_claimed(&self.gateway, claim),
             Frame::Release(release) => self.backend.uplink_released(&self.gateway, release),
             Frame::HolderAnswer(answer) => self.backend.holder_answered(&self.gateway, answer),

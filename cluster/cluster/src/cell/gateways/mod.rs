@@ -15,6 +15,6 @@ pub use gateways::CredentialKind;
 pub(crate) use methods::{CallerRole, IdempotentCallResult, MethodCalls};
 pub use methods::{IdempotentCallAnswer, MethodAnswer};
 pub(crate) use rows::GatewayRow;
-pub(crate) use sessions::GatewaySessions;
+pub(crate) use sessions::{GatewaySession, GatewaySessions};
 pub use summary::{GatewayStatus, GatewaysSummary, RSSI_STEPS_DBM};
 pub(crate) use uplinks::UplinkArbiter;

@@ -15,7 +15,7 @@ use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::frames::survey::Survey;
-use twin_transports::frames::uplink::{HolderAsked, Uplink};
+use twin_transports::frames::uplink::{HolderAsked, LanStatus, Uplink};
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{CallPayloadLimits, Downlink, VerifiedHello};
 
@@ -32,6 +32,10 @@ pub(crate) struct GatewaySession {
     pub number: u64,
     /// The hello with which the gateway introduced itself.
     pub hello: VerifiedHello,
+    /// The gateway's last status on its LAN; `None` if it has sent none in this session.
+    pub lan_status: Option<LanStatus>,
+    /// Whether the gateway did not answer as its site's proxy, and has sent no heartbeat since.
+    pub is_silent: bool,
     /// Time at which the session was opened.
     pub opened_at: WallTime,
     /// When the session opened, by the node's monotonic clock.
@@ -41,6 +45,13 @@ pub(crate) struct GatewaySession {
     /// The twins that were deleted while this session served them, since the gateway last fetched this list. `None` if
     /// there were more than [`SESSION_DELETIONS_MAX`].
     deleted: Mutex<Option<Vec<TwinId>>>,
+}
+
+impl GatewaySession {
+    /// Whether the gateway has LAN settings, and so follows the state of its site's uplink.
+    pub(crate) fn can_share_uplink(&self) -> bool {
+        self.hello.lan.is_some() || self.lan_status.is_some()
+    }
 }
 
 /// The last known state of a gateway, kept after its session ends.
@@ -158,7 +169,17 @@ impl GatewaySessions {
                 let deleted = Mutex::new(Some(Vec::new()));
                 let old = table.open.insert(
                     gateway.clone(),
-                    GatewaySession { number, hello, opened_at: now, opened, recovery, downlink, deleted },
+                    GatewaySession {
+                        number,
+                        hello,
+                        lan_status: None,
+                        is_silent: false,
+                        opened_at: now,
+                        opened,
+                        recovery,
+                        downlink,
+                        deleted,
+                    },
                 );
                 if old.as_ref().is_none_or(|old| old.hello.way != way) {
                     self.changed(&gateway, Some(way));
@@ -246,6 +267,20 @@ impl GatewaySessions {
     pub(crate) fn send_uplink(&self, gateway: &GatewayId, uplink: Uplink) {
         if let Some(session) = self.table.read().open.get(gateway) {
             session.downlink.uplink(uplink);
+        }
+    }
+
+    /// Stores a gateway's status on its LAN. Returns whether the session has had no reason to get the uplink's state before.
+    pub(crate) fn set_lan_status(&self, gateway: &GatewayId, status: LanStatus) -> bool {
+        let mut table = self.table.write();
+        let Some(session) = table.open.get_mut(gateway) else { return false };
+        session.lan_status.replace(status).is_none() && session.hello.lan.is_none()
+    }
+
+    /// Records that the proxy did not answer. Its session may last until the link's idle timeout.
+    pub(crate) fn set_silent(&self, gateway: &GatewayId) {
+        if let Some(session) = self.table.write().open.get_mut(gateway) {
+            session.is_silent = true;
         }
     }
 
@@ -395,6 +430,7 @@ impl GatewaySessions {
     pub(crate) fn heartbeat(&self, gateway: &GatewayId, number: u64, heartbeat: &Heartbeat, now: WallTime) {
         let mut table = self.table.write();
         if let Some(session) = table.open.get_mut(gateway).filter(|session| session.number == number) {
+            session.is_silent = false;
             session.recovery.heartbeat(self.clock.monotonic(), heartbeat.backlog_messages);
             let status = Some(GatewayStatus {
                 uptime_ms: heartbeat.uptime_ms,

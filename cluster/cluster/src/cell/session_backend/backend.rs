@@ -17,7 +17,7 @@ use twin_transports::frames::device::CallResult;
 use twin_transports::frames::fleet::{Enrol, EnrolAnswer};
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::frames::survey::SurveyAnswer;
-use twin_transports::frames::uplink::{Claim, HolderAnswer, Release};
+use twin_transports::frames::uplink::{Claim, HolderAnswer, LanStatus, Release};
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{
     Downlink, FeatureReply, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher,
@@ -460,6 +460,10 @@ impl SessionBackend for GatewayBackend {
 
     fn call_answered(&self, gateway: &GatewayId, result: CallResult) {
         self.cell.methods.answered(gateway, &result.twin, result.call, result.outcome);
+    }
+
+    fn lan_status(&self, gateway: &GatewayId, status: LanStatus) {
+        self.handle_lan_status(gateway, status);
     }
 
     fn uplink_claimed(&self, gateway: &GatewayId, claim: Claim) {

@@ -6,10 +6,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
+use twin_core::availability::clipped;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked, Neighbour, Release, Uplink};
+use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked, LanStatus, Neighbour, Release, Uplink};
 use twin_transports::limits::NEIGHBOURS_MAX;
 use twin_transports::link::LinkRoute;
 use twin_transports::uplink::claiming::YOUNG_FOR;
@@ -18,8 +19,9 @@ use twin_transports::uplink::granting::{
 };
 
 use super::backend::GatewayBackend;
+use crate::cell::gateways::GatewaySession;
 use crate::cell::sites::GatewayView;
-use crate::limits::NEIGHBOUR_BROADCAST_DELAY;
+use crate::limits::{LAN_PROBLEM_BYTES_MAX, NEIGHBOUR_BROADCAST_DELAY};
 use crate::registry::directory::SiteRow;
 
 /// The reason recorded when the uplink's holder stops, and again when the next gateway takes the uplink over.
@@ -66,7 +68,6 @@ impl UplinkView {
         is_reached_by_fewer: impl FnOnce(&GatewayName) -> bool,
     ) -> Self {
         let uplink = &row.uplink;
-        let has_own = |gateway: &&GatewayView| matches!(gateway.way, Some(LinkRoute::Direct | LinkRoute::Tcp));
         Self {
             one: uplink.one,
             pinned: uplink.pinned.clone(),
@@ -74,7 +75,7 @@ impl UplinkView {
             epoch: uplink.epoch,
             since: (uplink.epoch > 0).then_some(uplink.since),
             why: (uplink.epoch > 0).then(|| uplink.why.clone()),
-            connections: gateways.iter().filter(has_own).count(),
+            connections: gateways.iter().filter(|gateway| gateway.has_own_link).count(),
             pinned_lacks: uplink.pinned.as_ref().and_then(|pinned| {
                 let gateway = gateways.iter().find(|gateway| gateway.name == *pinned && gateway.connected);
                 match gateway {
@@ -91,10 +92,10 @@ impl UplinkView {
 }
 
 impl GatewayBackend {
-    /// Returns the uplink's state, and all gateways that take part in sharing it. The state lists at most
+    /// Returns the uplink's state, and the number of gateways with LAN addresses. The state lists at most
     /// [`NEIGHBOURS_MAX`] gateways, in the order in which they should claim the uplink: the pinned gateway, the holder,
     /// then the remaining gateways in random order.
-    fn uplink(&self, site: &SiteId) -> Result<(Uplink, Vec<GatewayName>), Refusal> {
+    fn uplink(&self, site: &SiteId) -> Result<(Uplink, usize), Refusal> {
         let row = self.cell.directory.open_site(site)?;
         let mut uplink = row.uplink.to_frame();
         let mut neighbours = Vec::new();
@@ -118,18 +119,24 @@ impl GatewayBackend {
         }
         uplink.all_young = all_young;
         neighbours.sort_by_key(|(place, by_chance, _)| (*place, *by_chance));
-        let taking_part = neighbours.iter().map(|(.., neighbour)| neighbour.name.clone()).collect();
+        let on_lan = neighbours.len();
         uplink.neighbours = neighbours.into_iter().take(NEIGHBOURS_MAX).map(|(.., neighbour)| neighbour).collect();
-        Ok((uplink, taking_part))
+        Ok((uplink, on_lan))
     }
 
     /// Sends the uplink's state to all gateways of the site that take part.
     pub(crate) fn broadcast_uplink(&self, site: &SiteId) {
-        match self.uplink(site) {
-            Ok((uplink, taking_part)) => {
-                for name in taking_part {
+        match self.uplink(site).and_then(|(uplink, _)| Ok((uplink, self.cell.gateways.of_site(site)?))) {
+            Ok((uplink, gateways)) => {
+                for (name, _) in gateways {
                     let gateway = GatewayId { site: site.clone(), name };
-                    self.cell.sessions.send_uplink(&gateway, uplink.clone());
+                    if self
+                        .cell
+                        .sessions
+                        .look(&gateway, |session, _| session.is_some_and(GatewaySession::can_share_uplink))
+                    {
+                        self.cell.sessions.send_uplink(&gateway, uplink.clone());
+                    }
                 }
             }
             Err(refusal) => {
@@ -157,6 +164,23 @@ impl GatewayBackend {
             this.cell.uplinks.clear_scheduled_broadcast(&site);
             this.broadcast_uplink(&site);
         });
+    }
+
+    /// Stores a gateway's status on its LAN, and tells a gateway without a LAN address whether its site shares an uplink.
+    pub(crate) fn handle_lan_status(&self, gateway: &GatewayId, status: LanStatus) {
+        let problem = status.problem.map(|problem| clipped(&problem, LAN_PROBLEM_BYTES_MAX));
+        if !self.cell.sessions.set_lan_status(gateway, LanStatus { problem }) {
+            return;
+        }
+
+        // Every agent asks, so the neighbours are listed only where they are needed.
+        let uplink = match self.cell.directory.open_site(&gateway.site) {
+            Ok(row) if !row.uplink.one => Ok(row.uplink.to_frame()),
+            _ => self.uplink(&gateway.site).map(|(uplink, _)| uplink),
+        };
+        if let Ok(uplink) = uplink {
+            self.cell.sessions.send_uplink(gateway, uplink);
+        }
     }
 
     /// Decides a claim to the uplink in the background. The new state is broadcast if the claim is granted; if it is
@@ -208,10 +232,13 @@ impl GatewayBackend {
                 answer,
                 holder_is_lost: self.cell.sessions.has_lost_link(&holder, time.begun),
                 is_pinned,
-                others: self.uplink(site)?.1.len().saturating_sub(1),
+                others: self.uplink(site)?.1.saturating_sub(1),
                 leading_for: time.now.saturating_sub(time.begun),
             };
             ruling = rule_by_answer(&claim, contest);
+            if ruling == ClaimDecision::Granted(GrantReason::HolderSilent) && !contest.holder_is_lost {
+                self.cell.sessions.set_silent(&holder);
+            }
             if is_pinned {
                 self.cell.uplinks.pin_ruled(gateway, answer.is_some() && ruling == ClaimDecision::Refused);
             }

@@ -1,14 +1,14 @@
 //! Sites and their gateways, as operators see and change them.
 
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY, SiteId};
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_transports::link::LinkRoute;
 
 use crate::cell::CellHandle;
-use crate::cell::gateways::{CredentialKind, GatewayRow, GatewayStatus};
+use crate::cell::gateways::{CredentialKind, GatewayRow, GatewaySession, GatewayStatus};
 use crate::cell::session_backend::UplinkView;
 use crate::limits::PAGE_GATEWAYS_MAX;
 use crate::node::routing::NodeRole;
@@ -90,8 +90,15 @@ pub struct GatewayView {
     pub peer: Option<String>,
     /// The route of the gateway's session.
     pub way: Option<LinkRoute>,
+    /// Whether the gateway is connected without a proxy. This excludes the gateway of MQTT devices, which is the node itself, and a
+    /// former proxy that was replaced for its silence.
+    pub has_own_link: bool,
     /// Whether the gateway has announced a LAN address at which its neighbours can reach it.
     pub is_on_lan: bool,
+    /// Whether the gateway has LAN settings, with or without an address.
+    pub can_share_uplink: bool,
+    /// Why the gateway cannot share an uplink now, in its own words.
+    pub lan_problem: Option<String>,
     /// The software that the gateway runs.
     pub agent: Option<String>,
     /// Time at which the gateway's session was opened.
@@ -285,7 +292,12 @@ impl Sites {
                 has_connected: row.outbox.is_some(),
                 peer: session.map(|session| session.hello.peer.clone()),
                 way: session.map(|session| session.hello.way.clone()),
+                has_own_link: gateway.name.as_str() != MQTT_GATEWAY
+                    && session
+                        .is_some_and(|session| !session.is_silent && !matches!(session.hello.way, LinkRoute::Via(_))),
                 is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),
+                can_share_uplink: session.is_some_and(GatewaySession::can_share_uplink),
+                lan_problem: session.and_then(|session| session.lan_status.as_ref()?.problem.clone()),
                 agent: session.map(|session| session.hello.agent.clone()),
                 connected_at: session.map(|session| session.opened_at),
                 old_key_until: row.previous_key_at(self.cell.node.clock.wall()).map(|ending| ending.until),
