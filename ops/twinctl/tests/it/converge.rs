@@ -12,7 +12,7 @@ use crate::config::{APPLY, edit, with_folder, write};
 use crate::live_node::LiveNode;
 
 const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys,queues";
-const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,";
+const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,,";
 
 /// The applied example, whose fish fridge has posted a reading.
 fn applied() -> LiveNode {
@@ -51,10 +51,32 @@ fn an_edit_reaches_all_twins_but_a_value_set_by_hand_stays_or_conflicts() {
 }
 
 #[test]
+fn the_table_of_sites_sets_the_uplink() {
+    let node = applied();
+    let modes = || ["store-1", "store-3"].map(|site| node.read(&format!("sites/{site}"))["uplink"]["mode"].clone());
+    assert_eq!(modes(), ["each", "one"]);
+
+    edit(&node, "sites.csv", "0013,bs-2,,,,", "0013,bs-2,,,,each");
+    node.fail(APPLY, 1, r#"sites.csv:5: uplink is "each", but "one" in an earlier row"#);
+    edit(&node, "sites.csv", ",each", ",yes");
+    node.fail(APPLY, 1, "sites.csv:5: uplink must be one, each or empty");
+
+    edit(&node, "sites.csv", ",yes", ",");
+    edit(&node, "sites.csv", ",one", ",");
+    edit(&node, "sites.csv", "0001,bs-1,,,,", "0001,bs-1,,,,One");
+    assert!(node.succeed(APPLY).contains("uplink: "));
+    assert_eq!(modes(), ["one", "each"]);
+
+    edit(&node, "sites.csv", ",uplink", ",#uplink");
+    assert!(node.run(APPLY).stderr.contains("the folder lacks the uplink of 1 site, such as store-1"));
+    assert_eq!(modes(), ["one", "each"]);
+}
+
+#[test]
 fn careless_edits_change_nothing() {
     let node = applied();
     node.succeed("coverage enable");
-    let moved = |was: &str| format!("store-3,fridge-2,Fish,5,cold,4,fridge,,{was}");
+    let moved = |was: &str| format!("store-3,fridge-2,Fish,5,cold,4,fridge,,{was},bs-1");
     for (file, old, new, message) in [
         (
             "boxes.toml",
@@ -97,7 +119,7 @@ fn careless_edits_change_nothing() {
 fn the_record_keeps_each_limit_and_names_a_move_in_both_sites() {
     let node = applied();
     node.patch("twins/store-2-fridge-1", json!({"tags": {"limit": 6}}));
-    edit(&node, "devices.csv", FISH, "store-3,fridge-2,Fish fridge,5,cold,4,fridge,-0.4,store-2-fridge-1");
+    edit(&node, "devices.csv", FISH, "store-3,fridge-2,Fish fridge,5,cold,4,fridge,-0.4,store-2-fridge-1,bs-1");
     node.succeed(APPLY);
     assert_eq!(limit(&node, "store-3-fridge-2"), 6);
     node.fail("twin get store-2-fridge-1", 1, "twin-not-found");

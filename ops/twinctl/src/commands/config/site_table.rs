@@ -8,7 +8,8 @@ use twin_table_file::cell;
 
 use super::folder::{Folder, Place, Problems};
 
-const COLUMNS: [&str; 9] = ["site", "title", "timeZone", "serial", "gateway", "opens", "closed", "off", "archived"];
+const COLUMNS: [&str; 10] =
+    ["site", "title", "timeZone", "uplink", "serial", "gateway", "opens", "closed", "off", "archived"];
 
 /// A row of a table.
 #[derive(Debug)]
@@ -95,6 +96,10 @@ fn read_row(place: Place, headers: &[String], cells: &[String]) -> Result<SiteRo
                 let flag = super::cell_types::boolean(text).or(text.eq_ignore_ascii_case("yes").then_some(true));
                 settings.entry("calendar").or_insert(Value::Null)[name] =
                     flag.ok_or("archived must be true, false or empty")?.into();
+            }
+            Some(Column::Known(name @ "uplink")) if !text.is_empty() => {
+                let mode = ["one", "each"].into_iter().find(|mode| mode.eq_ignore_ascii_case(text));
+                settings.insert(name.to_owned(), mode.ok_or("uplink must be one, each or empty")?.into());
             }
             Some(Column::Known(name)) => drop(settings.insert(name.to_owned(), value)),
             Some(Column::Tag(name)) => settings.entry("tags").or_insert(Value::Null)[name] = value,

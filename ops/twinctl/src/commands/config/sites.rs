@@ -87,6 +87,7 @@ impl Chain {
                 ("title", site.title.is_some()),
                 ("timeZone", site.time_zone.is_some()),
                 ("tags", !site.tags.is_empty()),
+                ("uplink", uplink_mode(site) != "each"),
             ];
             for (name, _) in stored.into_iter().filter(|(name, is_set)| *is_set && !settings.contains_key(*name)) {
                 kept.entry(format!("the folder lacks the {name} of")).or_default().insert(id);
@@ -125,9 +126,12 @@ impl Chain {
         let mut exceptions = Vec::new();
         for (id, mut settings) in wanted {
             let calendar = settings.remove("calendar").and_then(|given| serde_json::from_value(given).ok());
-            let after = Value::Object(without_empty_tags(settings));
+            if let Some(mode @ Value::Null) = settings.get_mut("uplink") {
+                *mode = "each".into();
+            }
+            let mut after = Value::Object(without_empty_tags(settings));
             let (action, details) = self.sites.get(id).map_or((Action::Create, Vec::new()), |site| {
-                let mut before = json!({"title": site.title, "timeZone": site.time_zone, "tags": site.tags});
+                let mut before = json!({"title": site.title, "timeZone": site.time_zone, "tags": site.tags, "uplink": uplink_mode(site)});
                 before
                     .as_object_mut()
                     .into_iter()
@@ -140,6 +144,9 @@ impl Chain {
                 self.new_tags.insert(id.to_owned(), after.get("tags").cloned().unwrap_or_else(|| json!({})));
             }
             if action == Action::Create || !details.is_empty() {
+                if let Some(uplink) = after.get_mut("uplink") {
+                    *uplink = json!({"mode": uplink});
+                }
                 let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?).json(after);
                 steps.push(Step {
                     action,
@@ -265,6 +272,10 @@ fn gateway_deletion(site: &str, name: &str, noun: &str, discards: Discard) -> Re
     })
 }
 
+fn uplink_mode(site: &Site) -> &str {
+    site.uplink.as_ref().map_or("each", |uplink| &uplink.mode)
+}
+
 fn without_empty_tags(mut settings: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(tags)) = settings.get_mut("tags") {
         tags.retain(|_, value| !value.is_null());
@@ -273,7 +284,10 @@ fn without_empty_tags(mut settings: Map<String, Value>) -> Map<String, Value> {
 }
 
 fn test_item(row: &SiteRow) -> Value {
-    let mut item = Value::Object(without_empty_tags(row.settings.clone()));
+    let mut settings = without_empty_tags(row.settings.clone());
+    settings.remove("uplink");
+
+    let mut item = Value::Object(settings);
     item["site"] = row.site.as_str().into();
     if let Some((serial, gateway)) = &row.listed_box {
         item["serial"] = serial.as_str().into();
