@@ -6,7 +6,7 @@ CARGO_DENY_VERSION=0.20.2
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}"
 # A C compiler for linking and ring, and the tools for the manual, fuzzing, packaging and the integration tests.
 DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients chromium chromium-driver debootstrap lintian
-    prometheus-alertmanager influxdb mosquitto nats-server mbpoll nginx clang lld strace linux-perf libsasl2-modules)
+    prometheus-alertmanager influxdb mosquitto nats-server mbpoll nginx clang lld strace linux-perf libsasl2-modules iproute2 tinyproxy-bin)
 
 install_debian_packages() {
     local package missing=()

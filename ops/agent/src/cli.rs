@@ -104,9 +104,13 @@ pub(crate) struct RunArgs {
     /// Serve the edit page and API for handheld terminals over TLS at this address, such as 0.0.0.0:8444. Off by default.
     #[arg(long, env = "TWIN_AGENT_HANDHELDS", value_name = "HOST:PORT")]
     pub(crate) handhelds: Option<String>,
-    /// This box's LAN address, to share one uplink with the store's other gateways.
-    #[arg(long, env = "TWIN_AGENT_LAN", value_name = "HOST:PORT")]
-    pub(crate) lan: Option<String>,
+    /// Where to listen for the store's other gateways, to share one uplink. `auto`: on port 8445 of the private LAN address, for that subnet,
+    /// and only if the site has `--uplink one`. `interface:NAME`: the same on that interface. `HOST:PORT`: always, for any peer. "": no sharing.
+    #[arg(long, env = "TWIN_AGENT_LAN", value_name = "ADDRESS", default_value = "auto")]
+    pub(crate) lan: String,
+    /// The proxy for all connections to the nodes: `http://[USER:PASSWORD@]HOST:PORT`. None by default.
+    #[arg(long, env = "TWIN_AGENT_HTTP_PROXY", value_name = "URL", hide_env_values = true)]
+    pub(crate) http_proxy: Option<String>,
     #[command(flatten)]
     pub(crate) content: ContentArgs,
     /// The TOML file of installers: the commands that install signed content, and the key for updates of the agent. None by default.

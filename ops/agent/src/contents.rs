@@ -28,9 +28,7 @@ impl ContentSettings {
         if !args.listen.is_empty() {
             let listen: SocketAddr =
                 args.listen.parse().context("--content-listen takes IP:PORT, or \"\" for no server")?;
-            let lan = gateway.lan.as_ref().and_then(|lan| lan.listen.parse::<SocketAddr>().ok());
             options.listen = Some(listen);
-            options.advertise = lan.filter(|_| listen.ip().is_unspecified()).map(|lan| lan.ip());
         }
         let mut keys = BTreeMap::new();
         for entry in args.keys.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::time::{Instant, interval, sleep_until};
-use twin_gateway::{Credentials, EnrolledBox, Enrolment, TwinId};
+use twin_gateway::{Credentials, EnrolledBox, Enrolment, HttpProxy, TwinId};
 
 use crate::agent::Agent;
 use crate::cli::FleetArgs;
@@ -29,12 +29,17 @@ fn read_serial(path: &Path) -> anyhow::Result<String> {
 
 impl InvitedBox {
     /// `None`: the agent has no invitation.
-    pub(crate) fn open(args: FleetArgs, nodes: &str, state_dir: &Path) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn open(
+        args: FleetArgs,
+        nodes: &str,
+        proxy: Option<HttpProxy>,
+        state_dir: &Path,
+    ) -> anyhow::Result<Option<Self>> {
         let FleetArgs { invitation: Some(invitation), serial, serial_file, .. } = args else { return Ok(None) };
         let unreadable =
             || format!("cannot read the serial number from {}: set --serial or --serial-file", serial_file.display());
         let serial = serial.map_or_else(|| read_serial(&serial_file).with_context(unreadable), Ok)?;
-        let enrolment = Enrolment::open(&invitation, &serial, state_dir)?;
+        let enrolment = Enrolment::open(&invitation, &serial, state_dir)?.with_http_proxy(proxy);
         Ok(Some(Self { enrolment, nodes: nodes.to_owned(), state_dir: state_dir.to_owned() }))
     }
 
@@ -162,7 +167,7 @@ mod tests {
                 serial_file: serial_file.clone(),
                 tunnels: Vec::new(),
             };
-            InvitedBox::open(args, "", &dir.path().join("state")).map(drop).map_err(|error| error.to_string())
+            InvitedBox::open(args, "", None, &dir.path().join("state")).map(drop).map_err(|error| error.to_string())
         };
         assert_eq!(open("SN-1\0").and(open("SN-1\n")), Ok(()));
         assert!(open("SN-2").unwrap_err().contains("was created for serial number SN-1"));

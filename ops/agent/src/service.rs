@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
-use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId, TwinLink};
+use twin_gateway::{Credentials, Extensions, Gateway, Lan, Options, TwinId, TwinLink};
 use twin_runner::RunnerCommand;
 
 use crate::agent::Agent;
@@ -52,6 +52,7 @@ pub(crate) async fn run(
         command_topics,
         handhelds,
         lan,
+        http_proxy,
         content,
         ..
     } = args
@@ -59,6 +60,8 @@ pub(crate) async fn run(
         bail!("--nodes is required");
     };
     let broker = broker.as_deref().filter(|url| !url.is_empty()).map(Broker::parse).transpose()?;
+    let http_proxy =
+        http_proxy.filter(|url| !url.is_empty()).map(|url| url.parse()).transpose().context("--http-proxy")?;
     let has_port = |node: &str| {
         node.trim().rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
     };
@@ -67,7 +70,7 @@ pub(crate) async fn run(
         LinkSettings::parse(bus).map_err(|error| anyhow!("--buses {bus}: {error}"))?;
     }
     let targets = tunnels::parse_targets(&fleet.tunnels)?;
-    let invited = InvitedBox::open(fleet, &nodes, &local.state_dir)?;
+    let invited = InvitedBox::open(fleet, &nodes, http_proxy.clone(), &local.state_dir)?;
     let (credentials, inherited) = match &invited {
         Some(invited) => tokio::select! {
             () = &mut stop => return Ok(Exit::Stopped),
@@ -78,12 +81,14 @@ pub(crate) async fn run(
     let own_id = TwinId::new(&format!("{}@{}", credentials.name, credentials.site))
         .context("the gateway's name and site are too long for a twin id")?;
     let mut options = Options::new(nodes, credentials.clone(), &local.state_dir);
-    options.lan = lan.filter(|lan| !lan.is_empty()).map(Lan::new);
+    options.lan = (!lan.is_empty()).then(|| Lan::new(lan));
     concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
     let content = ContentSettings::parse(&content, &options)?;
     let outbox_bytes_max = options.outbox_bytes_max;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
-    let stored = twins.stored_desired();
+    let mut extensions = Extensions::default();
+    extensions.desired = twins.stored_desired();
+    extensions.http_proxy = http_proxy;
     let socket = local.socket();
     let state_dir = local.state_dir;
     let listener = api::listen(&socket).with_context(|| format!("cannot listen on {}", socket.display()))?;
@@ -93,7 +98,7 @@ pub(crate) async fn run(
     tasks.spawn(api::serve(reader.clone(), Arc::clone(&started), listener));
 
     // Reads the whole backlog, while the runtime's workers already serve the twins.
-    let gateway = Gateway::open_with_desired(options, stored)?;
+    let gateway = Gateway::open_with(options, extensions)?;
     let contents = content.open(&gateway)?;
     let agent = Agent::new(gateway, contents, credentials.site.clone(), file, reader)?;
     availability::resume(&agent)?;

@@ -20,7 +20,7 @@ use crate::store::{AGENT, Process};
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/chain");
 
 #[test]
-fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
+fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     let Some(fridge) = Server::start() else { return };
     if !Path::new(MOSQUITTO).exists() || !Path::new("/usr/bin/mosquitto_pub").exists() {
         return skipped("the example chain: mosquitto or its clients are not installed");
@@ -62,11 +62,12 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
             "--invitation",
             "invite.json",
             "--serial",
-            &format!("SN-000{number}"),
+            &format!("SN-{number:04}"),
             "--state-dir",
             &format!("box-{number}"),
         ]);
         agent.args(["--nodes", &chain.node.quic_addr().to_string(), "--buses", &bus, "--content-listen", ""]);
+        agent.args(["--lan", "127.0.0.1:0"]);
         Process::start(
             agent
                 .args(["--broker", &format!("mqtt://127.0.0.1:{port}")])
@@ -76,8 +77,9 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     };
 
     apply(0);
-    chain.run("gateway invite --count 4 --out invite.json");
-    let _boxes = [1, 2, 3].map(boot);
+    chain.run("gateway invite --count 5 --out invite.json");
+    let _boxes = [1, 2, 3, 13].map(boot);
+    chain.until_shown("site get store-3", "via bs-");
     let mut publish = Command::new("mosquitto_pub");
     publish.args(["-h", "127.0.0.1", "-p", &port, "-t", "zigbee2mqtt/door-1", "-m", r#"{"contact": true}"#]);
     for store in 1..=3 {
@@ -110,7 +112,7 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     edit("boxes.toml", "rtu:ttyUSB9", "{site.tags.bus}");
     assert!(apply(0).contains("cancel it"));
 
-    edit("sites.csv", "store-3,", &format!("store-4,Nice,Europe/Paris,south,{bus},SN-0004,bs-1,,,\nstore-3,"));
+    edit("sites.csv", "store-2,", &format!("store-4,Nice,Europe/Paris,south,{bus},SN-0004,bs-1,,,\nstore-2,"));
     edit(
         "devices.csv",
         "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,",

@@ -14,6 +14,8 @@ mod modbus;
 mod modbus_health;
 mod mqtt;
 mod mqtt_availability;
+mod namespaces;
+mod networks;
 mod offline;
 mod readings;
 mod store;

@@ -211,6 +211,7 @@ impl Transfers {
     async fn advertised(&mut self, shared: &CacheShared) -> Option<SocketAddr> {
         let bound = (*shared.address.lock())?;
         let given = shared.options.advertise.or(Some(bound.ip()).filter(|ip| !ip.is_unspecified()));
+        let given = given.or_else(|| shared.gateway.lan_address());
         if given.is_none() && self.route.is_none() {
             // Connecting a UDP socket selects the route, and sends nothing.
             let route = async {

@@ -21,6 +21,7 @@ use crate::core::attaching::TwinLink;
 use crate::core::{CoreSettings, GatewayCore};
 use crate::error::{OpenError, ReportError};
 use crate::health::GatewayHealth;
+use crate::http_proxy::HttpProxy;
 use crate::lan::Neighbourhood;
 use crate::limits::{FLASH_BYTES_PER_DAY_MIN, NODE_ADDRESS_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::method::{MethodAnswer, MethodCall};
@@ -59,6 +60,7 @@ struct LocalOptions {
     drain_timeout: Duration,
     trace_batch: Option<TraceBatch>,
     lan: Option<Arc<Neighbourhood>>,
+    http_proxy: Option<Arc<HttpProxy>>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
 }
@@ -93,7 +95,7 @@ impl Gateway {
 
     /// Like [`Gateway::open`], with further settings.
     pub fn open_with(options: Options, extensions: Extensions) -> Result<Self, OpenError> {
-        let Extensions { desired: stored, large_packets, endpoint } = extensions;
+        let Extensions { desired: stored, large_packets, http_proxy, endpoint } = extensions;
         if options.outbox_bytes_max < OUTBOX_BYTES_MIN {
             return Err(OpenError::Option {
                 name: "outbox_bytes_max",
@@ -128,6 +130,7 @@ impl Gateway {
             drain_timeout: options.drain_timeout,
             trace_batch: options.trace_batch.clone(),
             lan,
+            http_proxy: http_proxy.map(Arc::new),
             clock: Arc::clone(&options.clock),
             entropy: Arc::clone(&options.entropy),
         })?;
@@ -158,19 +161,21 @@ impl Gateway {
             drain_timeout: Duration::ZERO,
             trace_batch: None,
             lan: None,
+            http_proxy: None,
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(SystemEntropy::new()),
         })
     }
 
     fn begin(local: LocalOptions) -> Result<Self, OpenError> {
-        let LocalOptions { disk, rules, wait_at_cap, drain_timeout, trace_batch, lan, clock, entropy } = local;
+        let LocalOptions { disk, rules, wait_at_cap, drain_timeout, trace_batch, lan, http_proxy, clock, entropy } =
+            local;
         let opened = file::open(&*disk, &*entropy)?;
         // From now on, a write to a full disk waits for space instead of failing.
         opened.space.be_patient();
         let seed = u64::from_be_bytes(twin_transports::entropy::random_array(&*entropy)?);
         let core = GatewayCore::new(opened, rules, seed, &*clock);
-        let shared = Arc::new(GatewayShared::new(core, clock, entropy, trace_batch, lan));
+        let shared = Arc::new(GatewayShared::new(core, clock, entropy, trace_batch, lan, http_proxy));
         let writer = {
             let shared = Arc::clone(&shared);
             std::thread::Builder::new()
@@ -206,6 +211,11 @@ impl Gateway {
     /// Returns [`Status::session`]. Unlike [`Gateway::status`], this does not iterate over all devices.
     pub fn session(&self) -> Option<u64> {
         self.shared.core.lock().session.map(|session| session.number)
+    }
+
+    /// Returns the IP address at which other gateways reach this one, while it listens for them; see [`crate::Lan`].
+    pub fn lan_address(&self) -> Option<std::net::IpAddr> {
+        self.shared.lan.as_ref()?.ip_address()
     }
 
     /// Returns whether idle devices are still [`TwinLink::Pending`] because the node is busy with other gateways, as after a failover.

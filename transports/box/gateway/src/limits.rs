@@ -296,7 +296,11 @@ pub const REACH_TIMEOUT: Duration = Duration::from_millis(150);
 /// A neighbour that polled the gateway within this time is known to reach it. Relayed neighbours poll ten times as
 /// often.
 pub const ASKED_LATELY: Duration = Duration::from_secs(3);
-/// Interval between attempts to listen on a LAN address that the machine does not have yet; each costs one system call.
+/// The TCP port of [`Lan::automatic`](crate::Lan::automatic).
+pub const LAN_PORT: u16 = 8445;
+/// Longest prefix of a subnet that counts as a LAN. Modems get smaller subnets, with room for one peer.
+pub const LAN_PREFIX_BITS_MAX: u32 = 29;
+/// Interval between attempts to listen on the LAN, and between checks for a new address; each costs a few system calls.
 pub const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 /// Idle timeout of a neighbour's connection.
 pub const NEIGHBOUR_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -386,3 +390,9 @@ pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 pub const PROBES: usize = 3;
 /// Timeout of a probe: twice the round-trip time over a geostationary satellite.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Longest URL of an HTTP proxy, with room for a token as its password.
+pub const HTTP_PROXY_URL_BYTES_MAX: usize = 4096;
+/// Largest head of an HTTP proxy's response; the usual one has under 1 KiB.
+pub const HTTP_PROXY_RESPONSE_BYTES_MAX: u64 = 16 * 1024;
+/// Most headers in an HTTP proxy's response.
+pub const HTTP_PROXY_HEADERS_MAX: usize = 64;

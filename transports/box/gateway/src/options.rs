@@ -70,7 +70,7 @@ pub struct Options {
     /// The application's name and version, shown to operators. At most 128 bytes.
     pub agent: String,
     /// Lets the site's gateways relay each other's sessions. With `None`, the default, the gateway connects directly
-    /// and relays for no other gateway.
+    /// and relays for no other gateway. [`Lan::automatic`] suits most boxes.
     pub lan: Option<Lan>,
     /// Traces each batch from sending to acknowledgement. With `None`, the default, no spans are created.
     pub trace_batch: Option<TraceBatch>,
@@ -113,6 +113,8 @@ pub struct Extensions {
     /// Whether to probe for packets above 1,452 bytes. They save CPU on loopback or with jumbo frames, but the probes add some 50 KB to each
     /// connection. Default: `false`.
     pub large_packets: bool,
+    /// The proxy for all connections to the nodes, which then use TCP. Default: `None`. The proxy variables of the environment are ignored.
+    pub http_proxy: Option<crate::HttpProxy>,
     /// The endpoint of all QUIC connections, for benchmarks with thousands of gateways in one process.
     #[doc(hidden)]
     pub endpoint: Option<quinn::Endpoint>,

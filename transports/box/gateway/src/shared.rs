@@ -13,6 +13,7 @@ use crate::availability::Tracker;
 use crate::core::GatewayCore;
 use crate::core::twin::AckReceiver;
 use crate::feature_requests::FeatureRequests;
+use crate::http_proxy::HttpProxy;
 use crate::lan::Neighbourhood;
 use crate::method::MethodHandlers;
 use crate::options::TraceBatch;
@@ -41,6 +42,8 @@ pub(crate) struct GatewayShared {
     pub(crate) methods: MethodHandlers,
     /// The other gateways on the LAN; `None` if relaying is not configured.
     pub(crate) lan: Option<Arc<Neighbourhood>>,
+    /// The proxy for all connections to the nodes.
+    pub(crate) http_proxy: Option<Arc<HttpProxy>>,
     /// Wakes the writer.
     pub(crate) writer_wake: Condvar,
     /// Notified when there is something to send on the state stream.
@@ -92,6 +95,7 @@ impl GatewayShared {
         entropy: Arc<dyn Entropy>,
         trace_batch: Option<TraceBatch>,
         lan: Option<Arc<Neighbourhood>>,
+        http_proxy: Option<Arc<HttpProxy>>,
     ) -> Self {
         Self {
             dictionary: Arc::clone(&core.dictionary),
@@ -106,6 +110,7 @@ impl GatewayShared {
             trace_batch,
             methods: MethodHandlers::new(),
             lan,
+            http_proxy,
             writer_wake: Condvar::new(),
             state_wake: Notify::new(),
             event_wake: Notify::new(),

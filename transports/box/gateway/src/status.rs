@@ -17,7 +17,7 @@ pub struct Status {
     /// The gateway that relays this session, if any; see [`crate::Lan`]. If that gateway forwards the session to a
     /// further relay, the node shows the further relay instead.
     pub through: Option<GatewayName>,
-    /// Why the gateway cannot listen on its [`crate::Lan`] address: for example, the machine does not have the address
+    /// Why the gateway cannot listen on its [`crate::Lan`] address: for example, the machine has no LAN address
     /// yet, or the port is in use. The gateway retries every second.
     pub lan_failure: Option<String>,
     /// The code and message of the last session refusal. Cleared when a session opens.

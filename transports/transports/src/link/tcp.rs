@@ -1,21 +1,8 @@
-//! Links over TCP.
+//! The socket options of links over TCP.
 
 use std::io;
-use std::net::SocketAddr;
 
 use tokio::net::TcpStream;
-
-use super::{HandshakeFailure, Link};
-use crate::auth::Credentials;
-
-impl Link {
-    /// Connects to a node over TCP, for networks that block QUIC.
-    pub async fn connect_tcp(address: SocketAddr, credentials: &Credentials) -> Result<Self, HandshakeFailure> {
-        let stream = TcpStream::connect(address).await?;
-        set_tcp_options(&stream)?;
-        Self::connect_on(stream, address, credentials).await
-    }
-}
 
 /// Sets the options that both sides use on a TCP connection. It disables Nagle's algorithm and, on Linux, limits the
 /// socket's unsent bytes, so that an alarm does not wait behind a long queue.

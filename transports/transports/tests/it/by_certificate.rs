@@ -75,7 +75,8 @@ async fn over_tcp_only_the_registered_certificate_is_accepted() {
     let credentials = server.certified("gw-1", &certificate(9999));
     let another = showing(&credentials, &certificate(9999));
     for (shown, expected) in [(&credentials, None), (&another, Some("certificate-unknown"))] {
-        let link = Link::connect_tcp(server.addr(), shown).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(server.addr()).await.unwrap();
+        let link = Link::connect_on(stream, server.addr(), shown).await.unwrap();
         let (mut writer, mut reader) = link.open(StreamClass::Control).await.unwrap();
         writer.send(hello_by_certificate(shown)).await.unwrap();
         match (timeout(WAIT, reader.next()).await.expect("an answer in time").unwrap(), expected) {

@@ -140,7 +140,7 @@ async fn unusable_lan_address_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let credentials = credentials(&store.node, "s", "g");
     for (lan, word) in [
-        (Lan::new("0.0.0.0:0"), "advertise"),
+        (Lan::new("eth0"), "interface:NAME"),
         (Lan::new("10.0.3.11"), "host:port"),
         (Lan { neighbours: vec!["http://x".into()], ..lan(1) }, "host:port"),
     ] {
@@ -164,6 +164,7 @@ async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() 
         assert!(failure.contains("cannot listen on"), "{failure}");
     }
     assert_eq!(store.site()["uplink"]["holder"], json!(null));
+    store.until_problem("2 gateways are connected directly. g1: cannot listen on 127.0.0.2:").await;
     drop(taken);
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     assert_eq!(store.gateways[0].status().lan_failure, None);
@@ -171,6 +172,11 @@ async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() 
     store.wait_for_link(3, &json!("via g1")).await;
     store.report(1, 2).await;
     store.assert_reported(1, 2);
+
+    // A gateway that cannot listen still uses the proxy.
+    store.wait_for_link(2, &json!("via g1")).await;
+    store.add(None, None);
+    store.until_problem("2 gateways are connected directly. g4: sharing is turned off").await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

@@ -121,6 +121,16 @@ impl Store {
         wait_for(what, async || self.site(), holds).await
     }
 
+    /// Waits until the site's only problem is that it shares no uplink, and its message contains `text`.
+    pub async fn until_problem(&self, text: &str) {
+        let problems =
+            async || self.node.request("GET", "sites:summary?site=s", None).1["sites"][0]["problems"].clone();
+        wait_for(text, problems, |problems| {
+            problems[0]["kind"] == "uplink-not-shared" && problems[0]["message"].as_str().unwrap().contains(text)
+        })
+        .await;
+    }
+
     /// Waits until `connected` gateways are connected, all over one holder's uplink. Returns the holder's number.
     pub async fn wait_for_holder(&self, connected: usize) -> usize {
         let site = self

@@ -1,24 +1,22 @@
-//! The LAN background task: runs the listener and the polling, claims the uplink when it is this gateway's turn, and
-//! saves the neighbours.
+//! The LAN background task: runs the listener and the polling, claims the uplink when it is this gateway's turn,
+//! reports problems to the node, and saves the neighbours.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use twin_backoff::Backoff;
 use twin_transports::auth::Credentials;
-use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked};
+use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked, LanStatus};
 use twin_transports::uplink::claiming::HolderStatus;
 
 use super::asking::reached_by;
+use super::binding::keep_listening;
 use super::known_peers::{NeighboursFile, StoredSite};
-use super::listener::listen;
 use super::neighbourhood::Neighbourhood;
 use super::watching::{watch_carrier, watch_holder};
-use crate::limits::{LISTEN_AGAIN, NEIGHBOURS_KEPT_AGAIN_MAX, NEIGHBOURS_KEPT_AGAIN_MIN};
+use crate::limits::{NEIGHBOURS_KEPT_AGAIN_MAX, NEIGHBOURS_KEPT_AGAIN_MIN};
 use crate::shared::GatewayShared;
 
 /// Runs until the gateway stops. The neighbours in the credentials' site are stored in `state_dir`.
@@ -30,15 +28,10 @@ pub(crate) async fn keep(
 ) {
     let file = NeighboursFile::load(state_dir.as_deref(), StoredSite::of(&credentials));
     lan.begin(file.kept(), shared.clock.monotonic());
-    let serve = async {
-        // Dropping the `JoinSet` aborts the listener task.
-        let mut listening = JoinSet::new();
-        listening.spawn(listen(listener(&lan).await, Arc::clone(&shared), Arc::clone(&lan)));
-        listening.join_next().await;
-    };
     tokio::select! {
         () = shared.stop.cancelled() => {}
-        () = serve => {}
+        () = keep_listening(&shared, &lan) => {}
+        () = report_status(&shared, &lan) => {}
         () = watch_holder(&shared, &lan) => {}
         () = watch_carrier(&shared, &lan) => {}
         () = claim_in_turn(&shared, &lan) => {}
@@ -46,18 +39,21 @@ pub(crate) async fn keep(
     }
 }
 
-/// Retries until the LAN address can be bound, since the network may come up after the gateway.
-async fn listener(lan: &Arc<Neighbourhood>) -> TcpListener {
+/// Sends the gateway's status on the LAN to the node, in each session and at each change. The node answers the first with the uplink's state.
+async fn report_status(shared: &GatewayShared, lan: &Neighbourhood) {
+    let mut changes = lan.watch();
+    let mut reported = None;
     loop {
-        if let Some(listener) = lan.take_listener() {
-            return listener;
+        let status = lan.look(|state| state.session.as_ref().map(|_| (state.links, state.problem(&lan.me))));
+        if let Some((_, problem)) = status.as_ref().filter(|_| status != reported) {
+            lan.say(LanStatus { problem: problem.clone() });
+            shared.control_wake.notify_one();
         }
-        if lan.failure().is_some() {
-            pause(LISTEN_AGAIN).await;
+        reported = status;
+
+        if changes.changed().await.is_err() {
+            return;
         }
-        // Binding may need a DNS lookup, which can block for a long time.
-        let lan = Arc::clone(lan);
-        drop(tokio::task::spawn_blocking(move || lan.try_to_listen()).await);
     }
 }
 
@@ -68,7 +64,10 @@ async fn claim_in_turn(shared: &GatewayShared, lan: &Neighbourhood) {
     loop {
         let due = {
             let state = changes.borrow_and_update();
-            state.known(&lan.me, shared.clock.monotonic()).claims_in().filter(|_| !state.is_leaving)
+            state
+                .known(&lan.me, shared.clock.monotonic())
+                .claims_in()
+                .filter(|_| !state.is_leaving && state.announced_address.is_some())
         };
         match due {
             Some(Duration::ZERO) => {

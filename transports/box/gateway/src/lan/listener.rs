@@ -15,6 +15,7 @@ use twin_transports::limits::{ACCEPT_PAUSE, LAN_FRAME_BYTES_MAX};
 use twin_transports::link::set_tcp_options;
 
 use super::asking::reaches;
+use super::interfaces::Subnet;
 use super::neighbourhood::Neighbourhood;
 use super::proxy_server::{RelayRefusal, carry};
 use crate::limits::{LAN_CONNECTIONS_MAX, NEIGHBOUR_SILENCE_MAX};
@@ -23,8 +24,13 @@ use crate::shared::GatewayShared;
 /// How a neighbour's connection ended.
 type ServeResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// Serves the neighbours' connections until the gateway stops.
-pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayShared>, lan: Arc<Neighbourhood>) {
+/// Serves the neighbours' connections until the gateway stops. With `allowed`, peers outside that subnet are disconnected unread.
+pub(super) async fn listen(
+    listener: std::net::TcpListener,
+    allowed: Option<Subnet>,
+    shared: Arc<GatewayShared>,
+    lan: Arc<Neighbourhood>,
+) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
@@ -39,6 +45,10 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
     loop {
         tokio::select! {
             (stream, peer) = accept(&listener) => {
+                if allowed.as_ref().is_some_and(|subnet| !subnet.contains(peer.ip())) {
+                    tracing::debug!(%peer, "refusing a connection from outside the LAN");
+                    continue;
+                }
                 let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
                 connections.push(run_isolated(peer, serve(stream, place, &shared, &lan)));
             }

@@ -1,7 +1,8 @@
 //! Uplink sharing on a site's LAN: one gateway, the proxy or "holder", holds the uplink and relays ("carries") the
 //! other gateways' sessions.
 //!
-//! - Each gateway accepts its neighbours' connections ([`listener`]), answers their status requests ([`answering`]) and
+//! - Each gateway finds its LAN address ([`interfaces`]), and follows it ([`binding`]).
+//! - It accepts its neighbours' connections ([`listener`]), answers their status requests ([`answering`]) and
 //!   relays their sessions ([`proxy_server`]).
 //! - It polls the gateways that its own link depends on ([`watching`]).
 //! - The rules in [`twin_transports::uplink`] decide its session's route ([`paths`]) and when it claims the uplink
@@ -15,6 +16,8 @@
 mod answering;
 mod asking;
 mod beats;
+mod binding;
+mod interfaces;
 mod keeper;
 mod known_peers;
 mod listener;

@@ -1,7 +1,7 @@
 //! A gateway's LAN state, shared by its session, its listener and its LAN background task.
 
 use std::collections::{HashMap, HashSet};
-use std::net::TcpListener;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use twin_transports::link::{Link, ProxyUplink};
 use twin_transports::uplink::claiming::{HolderStatus, WantedRoute};
 
 use super::beats::heartbeat_instant;
+use super::binding::BoundListener;
 use super::known_peers::StoredNeighbours;
 use super::options::Lan;
 use super::own_link::DirectLink;
@@ -26,8 +27,9 @@ use crate::error::OpenError;
 pub(crate) struct Neighbourhood {
     /// This gateway's name.
     pub(crate) me: GatewayName,
-    options: Lan,
-    listener: Mutex<Option<TcpListener>>,
+    pub(super) options: Lan,
+    /// The listener that was bound when the gateway opened, so that the first session can announce it.
+    pub(super) first_listener: Mutex<Option<BoundListener>>,
     state: watch::Sender<LanState>,
     /// The gateway's direct link to the node, if it has one.
     pub(super) own_link: Mutex<Option<DirectLink>>,
@@ -45,13 +47,13 @@ pub(crate) struct Neighbourhood {
 }
 
 impl Neighbourhood {
-    /// Validates the options, and tries to listen immediately if the address needs no DNS lookup.
+    /// Validates the options, and tries to listen immediately if they name an IP address.
     pub(crate) fn open(lan: &Lan, me: GatewayName) -> Result<Self, OpenError> {
         lan.check()?;
         let opened = Self {
             me,
             options: lan.clone(),
-            listener: Mutex::default(),
+            first_listener: Mutex::default(),
             state: watch::Sender::default(),
             own_link: Mutex::default(),
             askers: Mutex::default(),
@@ -61,27 +63,24 @@ impl Neighbourhood {
             outgoing: Mutex::default(),
         };
         if lan.literal().is_some() {
-            opened.try_to_listen();
+            let bound = lan.bind();
+            opened.record_listener(Some(&bound));
+            *opened.first_listener.lock() = bound.ok();
         }
         Ok(opened)
     }
 
-    /// Binds the listener, or records why that failed.
-    pub(super) fn try_to_listen(&self) {
-        let (address, failure) = match self.options.bind() {
-            Ok((listener, address)) => {
-                *self.listener.lock() = Some(listener);
-                (Some(address), None)
-            }
-            Err(error) => (None, Some(format!("cannot listen on {}: {error}", self.options.listen))),
-        };
+    /// Records the result of binding the listener; `None`: no listener is wanted.
+    pub(super) fn record_listener(&self, bound: Option<&Result<BoundListener, String>>) {
+        let address = bound.and_then(|bound| Some(bound.as_ref().ok()?.advertised.clone()));
+        let failure = bound.and_then(|bound| bound.as_ref().err().cloned());
         self.state.send_if_modified(|state| {
             let is_news = state.not_listening != failure || state.address != address;
             match &failure {
                 Some(failure) if is_news => {
                     tracing::warn!(%failure, "failed to listen on the LAN, retrying; other gateways cannot connect through this gateway");
                 }
-                None if state.not_listening.is_some() => {
+                None if is_news && address.is_some() => {
                     tracing::info!(?address, "listening on the LAN; other gateways can connect through this gateway");
                 }
                 Some(_) | None => {}
@@ -107,8 +106,9 @@ impl Neighbourhood {
         address
     }
 
-    pub(super) fn take_listener(&self) -> Option<TcpListener> {
-        self.listener.lock().take()
+    /// The IP address at which other gateways reach this one.
+    pub(crate) fn ip_address(&self) -> Option<IpAddr> {
+        self.look(|state| Some(state.address.as_ref()?.parse::<SocketAddr>().ok()?.ip()))
     }
 
     /// Initializes the state with the neighbours stored by earlier runs.
@@ -151,7 +151,7 @@ impl Neighbourhood {
             let known = state.uplink.neighbours.iter().chain(&state.kept.neighbours).cloned().collect::<Vec<_>>();
             uplink.complete(&known);
             state.kept.update_from_node(&uplink);
-            if uplink.epoch != state.uplink.epoch || uplink.one != state.uplink.one {
+            if (uplink.one && uplink.epoch != state.uplink.epoch) || uplink.one != state.uplink.one {
                 tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "the site's proxy gateway or connection mode (shared or direct) changed");
                 (state.uplink_at, state.claimed) = (now, None);
             }
@@ -205,8 +205,11 @@ impl Neighbourhood {
         })
     }
 
-    /// Records a failed attempt to connect through the proxy. Only a failure to reach the node through it counts.
+    /// Records a failed attempt to connect through the proxy. Only a failure to reach the node through it leads to a claim.
     pub(super) fn record_relay_failure(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
+        let full = matches!(why, RelayFailure::Full).then(|| holder.clone());
+        self.change_if_holder(holder, |state| std::mem::replace(&mut state.full_holder, full.clone()) != full);
+
         if matches!(why, RelayFailure::NodeSilent) {
             self.change(|state| {
                 let is_news = state.uplink.holder.as_ref() == Some(holder) && state.relay_failing_since.is_none();
@@ -236,6 +239,7 @@ impl Neighbourhood {
             let is_holder = |through: &ProxyGateway| state.uplink.holder.as_ref() == Some(&through.name);
             if through.is_some_and(is_holder) {
                 state.relay_failing_since = None;
+                state.full_holder = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
                 // The session is leaving the proxy for another route, although the uplink rules do not call for a
                 // direct link. So the node was unreachable through the proxy.

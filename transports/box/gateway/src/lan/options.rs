@@ -1,14 +1,14 @@
-//! The LAN options, and their validation.
+//! The LAN options, their validation, and the address that follows from them.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::net::{SocketAddr, TcpListener};
 
 use twin_transports::limits::LAN_ADDRESS_BYTES_MAX;
 
+use super::binding::BoundListener;
+use super::interfaces::{Subnet, find_lan};
 use crate::error::OpenError;
+use crate::limits::LAN_PORT;
 use crate::nodes::is_node;
-
-const NOT_ONE_ADDRESS: &str =
-    "listen on a specific LAN address, or set lan.advertise to the address that other gateways should use";
 
 /// LAN settings, which let the gateways of a site relay each other's sessions.
 ///
@@ -16,11 +16,17 @@ const NOT_ONE_ADDRESS: &str =
 /// to hold it. A gateway that finds no other gateway keeps its own connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lan {
-    /// The address to listen on, as `host:port`. It should be reachable only from the LAN. While the address is
-    /// unavailable, for example before the network is up, the gateway runs without the listener, and
+    /// Where to listen:
+    ///
+    /// - `auto`: see [`Lan::automatic`].
+    /// - `interface:NAME`: like `auto`, on this network interface.
+    /// - `host:port`: always, and for any peer, so it should be reachable only from the LAN. With an unspecified address such as
+    ///   `0.0.0.0`, other gateways get the address that `auto` finds.
+    ///
+    /// While the address is unavailable, for example before the network is up, the gateway runs without the listener, and
     /// [`Status::lan_failure`](crate::Status::lan_failure) gives the reason.
     pub listen: String,
-    /// The address at which other gateways reach this one, if it differs from the listen address. Required when listening on all addresses.
+    /// The address at which other gateways reach this one, if it differs from the listen address.
     pub advertise: Option<String>,
     /// Gateways to try as relays when the node is unreachable, as `host:port`. Needed only by a gateway that has never
     /// reached the node: otherwise the node lists the site's gateways, and the list is saved.
@@ -28,9 +34,15 @@ pub struct Lan {
 }
 
 impl Lan {
-    /// Creates settings that listen on, and advertise, the given LAN address.
+    /// Creates settings that listen as [`Lan::listen`] describes.
     pub fn new(listen: impl Into<String>) -> Self {
         Self { listen: listen.into(), advertise: None, neighbours: Vec::new() }
+    }
+
+    /// Creates settings that suit every box of a fleet, on Linux. The gateway listens only while its site shares an uplink, on port
+    /// [`LAN_PORT`] of its private IPv4 LAN address, and never on a modem's. It accepts only that subnet, and follows a change of address.
+    pub fn automatic() -> Self {
+        Self::new("auto")
     }
 
     /// Checks for errors that do not depend on the state of the network.
@@ -44,32 +56,60 @@ impl Lan {
                 return Err(refused("lan", named, "a gateway address must be host:port"));
             }
         }
+
         // Port 0, meaning any free port, is valid here but not for `is_node`.
         let any_port = self.listen.strip_suffix(":0").map(|host| format!("{host}:1"));
-        if !is_node(any_port.as_deref().unwrap_or(&self.listen)) {
-            return Err(refused("lan.listen", &self.listen, "the listen address must be host:port"));
-        }
-        if self.advertise.is_none() && self.literal().is_some_and(|address| address.ip().is_unspecified()) {
-            return Err(refused("lan.listen", &self.listen, NOT_ONE_ADDRESS));
+        if !self.is_automatic() && !is_node(any_port.as_deref().unwrap_or(&self.listen)) {
+            return Err(refused("lan.listen", &self.listen, "must be host:port, auto or interface:NAME"));
         }
         Ok(())
     }
 
-    /// Returns the listen address, or `None` if it is a host name, whose lookup could be slow.
+    /// Whether the gateway finds its address itself, and listens only while its site shares an uplink.
+    pub(super) fn is_automatic(&self) -> bool {
+        self.listen == "auto" || self.interface().is_some()
+    }
+
+    fn interface(&self) -> Option<&str> {
+        self.listen
+            .strip_prefix("interface:")
+            .filter(|name| name.starts_with(|first: char| first.is_ascii_alphabetic()))
+    }
+
+    /// Returns the listen address, or `None` if finding it could be slow.
     pub(super) fn literal(&self) -> Option<SocketAddr> {
         self.listen.parse().ok()
     }
 
-    /// Binds the listener, and returns it with the address to advertise.
-    pub(super) fn bind(&self) -> std::io::Result<(TcpListener, String)> {
-        let addresses: Vec<SocketAddr> = self.listen.to_socket_addrs()?.collect();
-        let listener = TcpListener::bind(&addresses[..])?;
-        listener.set_nonblocking(true)?;
-        let address = listener.local_addr()?;
-        match &self.advertise {
-            Some(advertised) => Ok((listener, advertised.clone())),
-            None if address.ip().is_unspecified() => Err(std::io::Error::other(NOT_ONE_ADDRESS)),
-            None => Ok((listener, address.to_string())),
-        }
+    /// Finds the box's LAN, if the listener depends on it.
+    pub(super) fn subnet(&self) -> Result<Option<Subnet>, String> {
+        let is_unspecified =
+            self.advertise.is_none() && self.literal().is_some_and(|address| address.ip().is_unspecified());
+        (self.is_automatic() || is_unspecified).then(|| find_lan(self.interface())).transpose()
+    }
+
+    /// Binds the listener. The error is a reason for operators.
+    pub(super) fn bind(&self) -> Result<BoundListener, String> {
+        let subnet = self.subnet()?;
+        let listen = match &subnet {
+            Some(subnet) if self.is_automatic() => format!("{}:{LAN_PORT}", subnet.address),
+            _ => self.listen.clone(),
+        };
+        let bind = || {
+            let socket = TcpListener::bind(&listen)?;
+            socket.set_nonblocking(true)?;
+            Ok::<_, std::io::Error>((socket.local_addr()?, socket))
+        };
+        let (bound, socket) = bind().map_err(|error| format!("cannot listen on {listen}: {error}"))?;
+
+        let advertised = match (&self.advertise, &subnet) {
+            (Some(advertised), _) => advertised.clone(),
+            (None, Some(subnet)) => format!("{}:{}", subnet.address, bound.port()),
+            (None, None) if bound.ip().is_unspecified() => {
+                return Err(format!("other gateways cannot connect to {listen}"));
+            }
+            (None, None) => bound.to_string(),
+        };
+        Ok(BoundListener { socket, advertised, subnet })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use twin_core::ids::GatewayName;
-use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
+use twin_transports::frames::uplink::{Neighbour, NeighbourAnswer, Uplink};
 use twin_transports::link::ProxyUplink;
 use twin_transports::uplink::claiming::{HolderStatus, OpenSessionInfo, UplinkKnowledge};
 
@@ -33,6 +33,8 @@ pub(super) struct LanState {
     pub(super) links: u64,
     /// Since when the node has been unreachable through the proxy, although the proxy responds on the LAN.
     pub(super) relay_failing_since: Option<Duration>,
+    /// The proxy, if it last refused to relay this gateway because it had no free slot.
+    pub(super) full_holder: Option<GatewayName>,
     pub(super) session: Option<SessionKind>,
     /// The session's relay. Kept after the session ends, until the next one opens.
     pub(super) last_through: Option<ProxyGateway>,
@@ -126,6 +128,20 @@ impl LanState {
             up_for: since(self.begun_at),
             claimed: self.claimed.map(|(times, at)| (times, since(at))),
         }
+    }
+
+    /// Returns why this gateway cannot share the uplink, for operators. The text holds no durations, so that it changes seldom.
+    pub(super) fn problem(&self, me: &GatewayName) -> Option<String> {
+        let holder = self.uplink.held_by().filter(|holder| self.uplink.one && holder.name != *me);
+        let with_holder = holder.and_then(|Neighbour { name, address }| match self.holder {
+            HolderStatus::Silent(_) => Some(format!("cannot reach the proxy {name} at {address}")),
+            HolderStatus::Away(_) => Some(format!("the proxy {name} has no connection to the cluster")),
+            _ if self.full_holder.as_ref() == Some(name) => {
+                Some(format!("the proxy {name} relays as many gateways as it can"))
+            }
+            _ => self.relay_failing_since.map(|_| format!("the node does not respond through the proxy {name}")),
+        });
+        self.not_listening.clone().or(with_holder)
     }
 
     /// Prepares for a change of session: the direct link, if any, counts as lost from now on.

@@ -1,10 +1,9 @@
 //! Collects the outcome at each address in a search that produced no session.
 
-use std::net::SocketAddr;
-
 use tokio::time::Instant;
 use twin_transports::refuse::RefusalCode;
 
+use crate::session::address::NodeAddress;
 use crate::session::end::SessionEnd;
 
 /// The latest outcome at each address, in the order in which the addresses first had one.
@@ -12,7 +11,7 @@ use crate::session::end::SessionEnd;
 pub(crate) struct ConnectOutcomes {
     /// Failures that belong to no address: of DNS lookups, and of other routes.
     failures: Vec<String>,
-    answers: Vec<(SocketAddr, SessionEnd)>,
+    answers: Vec<(NodeAddress, SessionEnd)>,
 }
 
 impl ConnectOutcomes {
@@ -20,7 +19,7 @@ impl ConnectOutcomes {
         Self { failures, answers: Vec::new() }
     }
 
-    pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
+    pub(crate) fn note(&mut self, address: NodeAddress, end: SessionEnd) {
         match self.answers.iter_mut().find(|(known, _)| *known == address) {
             Some((_, answer)) => *answer = end,
             None => self.answers.push((address, end)),
@@ -38,13 +37,13 @@ impl ConnectOutcomes {
     }
 
     /// Addresses that did not respond, or whose connection failed.
-    pub(crate) fn failed(&self) -> impl Iterator<Item = SocketAddr> {
-        self.answers.iter().filter(|(_, end)| matches!(end, SessionEnd::Failed(_))).map(|(address, _)| *address)
+    pub(crate) fn failed(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.answers.iter().filter(|(_, end)| matches!(end, SessionEnd::Failed(_))).map(|(address, _)| address)
     }
 
     /// Addresses whose nodes are busy.
-    pub(crate) fn busy(&self) -> impl Iterator<Item = SocketAddr> {
-        self.answers.iter().filter(|(_, end)| end.is(RefusalCode::Busy)).map(|(address, _)| *address)
+    pub(crate) fn busy(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.answers.iter().filter(|(_, end)| end.is(RefusalCode::Busy)).map(|(address, _)| address)
     }
 
     /// Combines the outcomes into the search's result. `again_at` is when a standby or busy node was due to be retried.
@@ -83,8 +82,8 @@ mod tests {
 
     use super::*;
 
-    fn at(last: u8) -> SocketAddr {
-        ([10, 0, 0, last], 8443).into()
+    fn at(last: u8) -> NodeAddress {
+        NodeAddress::Socket(([10, 0, 0, last], 8443).into())
     }
 
     fn refused(code: RefusalCode, retry_after_s: u64) -> SessionEnd {

@@ -1,4 +1,4 @@
-//! A single attempt to connect to one address: over QUIC, with a fallback to TCP.
+//! A single attempt to connect to one address: over QUIC with a fallback to TCP, or through an HTTP proxy.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -15,6 +15,7 @@ use twin_transports::refuse::RefusalCode;
 
 use crate::lan::ProxyGateway;
 use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
+use crate::session::address::NodeAddress;
 use crate::session::end::SessionEnd;
 use crate::session::transport_choice::{QuicSettings, TransportChoice};
 
@@ -23,7 +24,7 @@ pub(crate) struct FreshLink {
     /// The QUIC endpoint; `None` for a TCP or relayed link.
     endpoint: Option<Endpoint>,
     pub(crate) link: Link,
-    pub(crate) address: SocketAddr,
+    pub(crate) address: NodeAddress,
     /// The gateway that relays the link, if any.
     pub(crate) through: Option<ProxyGateway>,
     /// The credentials that the connection was made with.
@@ -37,13 +38,17 @@ pub(crate) struct FreshLink {
 impl FreshLink {
     /// A link that goes through another gateway.
     pub(crate) fn carried(link: Link, through: ProxyGateway, credentials: Arc<Credentials>, begun: Instant) -> Self {
-        let address = through.address;
+        let address = NodeAddress::Socket(through.address);
         let took = begun.elapsed();
         Self { endpoint: None, link, address, through: Some(through), credentials, begun, took }
     }
 
-    pub(crate) fn is_by_tcp(&self) -> bool {
-        self.endpoint.is_none() && self.through.is_none()
+    /// The node's address, if the link is the TCP fallback for QUIC.
+    pub(crate) fn fallback_address(&self) -> Option<SocketAddr> {
+        match self.address {
+            NodeAddress::Socket(address) if self.endpoint.is_none() && self.through.is_none() => Some(address),
+            _ => None,
+        }
     }
 
     /// Waits until a closed link has finished sending.
@@ -72,13 +77,19 @@ impl From<ConnectFailure> for SessionEnd {
 
 /// Connects to the node at `address`, with a timeout.
 pub(crate) async fn reach(
-    address: SocketAddr,
+    address: &NodeAddress,
     credentials: Arc<Credentials>,
     attempt_timeout: Duration,
     transport_choice: Arc<Mutex<TransportChoice>>,
 ) -> Result<FreshLink, SessionEnd> {
     let begun = Instant::now();
-    match timeout(attempt_timeout, reach_by_either(address, &credentials, &transport_choice)).await {
+    let connect = async {
+        match address {
+            NodeAddress::Socket(address) => reach_by_either(*address, &credentials, &transport_choice).await,
+            NodeAddress::Tunnel { .. } => Ok(by_tcp(address, &credentials).await?),
+        }
+    };
+    match timeout(attempt_timeout, connect).await {
         Ok(Ok(reached)) => Ok(FreshLink { begun, ..reached }),
         Ok(Err(end)) => Err(end),
         Err(_) => Err(SessionEnd::Failed(format!("{address} did not respond within {attempt_timeout:?}"))),
@@ -94,7 +105,7 @@ async fn reach_by_either(
     let mut quic = pin!(by_quic(address, credentials, transport_choice));
     let mut tcp = pin!(async {
         sleep_until(tcp_at).await;
-        by_tcp(address, credentials).await
+        by_tcp(&NodeAddress::Socket(address), credentials).await
     });
     let (quic, tcp) = tokio::select! {
         biased;
@@ -146,7 +157,7 @@ pub(crate) async fn by_quic(
         Ok(connection) => Ok(FreshLink {
             endpoint: Some(endpoint),
             link: Link::Quic(connection),
-            address,
+            address: NodeAddress::Socket(address),
             through: None,
             credentials: Arc::clone(credentials),
             begun,
@@ -156,15 +167,20 @@ pub(crate) async fn by_quic(
     }
 }
 
-async fn by_tcp(address: SocketAddr, credentials: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
+async fn by_tcp(address: &NodeAddress, credentials: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
-    match Link::connect_tcp(address, credentials).await {
+    let connect = async {
+        let stream = address.connect_tcp().await?;
+        let peer = stream.peer_addr()?;
+        Link::connect_on(stream, peer, credentials).await
+    };
+    match connect.await {
         Ok(link) => {
             let took = begun.elapsed();
             Ok(FreshLink {
                 endpoint: None,
                 link,
-                address,
+                address: address.clone(),
                 through: None,
                 credentials: Arc::clone(credentials),
                 begun,
@@ -173,11 +189,13 @@ async fn by_tcp(address: SocketAddr, credentials: &Arc<Credentials>) -> Result<F
         }
         Err(HandshakeFailure::Standby) => Err(ConnectFailure::Answered(standby(address))),
         Err(HandshakeFailure::NotTrusted(error)) => Err(ConnectFailure::Answered(not_trusted(&error))),
-        Err(error) => Err(ConnectFailure::Silent(SessionEnd::failed(error))),
+        Err(error) => {
+            Err(ConnectFailure::Silent(SessionEnd::Failed(format!("connection to {address} failed: {error}"))))
+        }
     }
 }
 
-fn standby(address: SocketAddr) -> SessionEnd {
+fn standby(address: impl std::fmt::Display) -> SessionEnd {
     SessionEnd::Standby(format!("{address} is a standby"))
 }
 

@@ -68,7 +68,7 @@ impl Connector {
         let renewal = RenewableCredentials::new(options.credentials.clone());
         let state_dir = options.disk.is_none().then_some(options.state_dir.as_path());
         let known = KnownNodes::load(state_dir, &options.credentials.ca);
-        let mut names = NodeNameResolver::new(nodes);
+        let mut names = NodeNameResolver::new(nodes, shared.http_proxy.clone());
         names.update_known_nodes(known.nodes());
         let names = tokio::sync::Mutex::new(names);
         let known = Arc::new(Mutex::new(known));
@@ -171,9 +171,9 @@ impl Connector {
         let was_good = self.now().saturating_sub(begun) >= SESSION_GOOD_AFTER;
         match &over {
             _ if reached.through.is_some() => {}
-            SessionOutcome::Ended(SessionEnd::Refused { .. }) => self.retry.lock().order.left(reached.address),
-            SessionOutcome::Ended(_) if !was_good => self.retry.lock().order.left(reached.address),
-            SessionOutcome::Ended(_) | SessionOutcome::Replaced(_) => self.retry.lock().order.served(reached.address),
+            SessionOutcome::Ended(SessionEnd::Refused { .. }) => self.retry.lock().order.left(&reached.address),
+            SessionOutcome::Ended(_) if !was_good => self.retry.lock().order.left(&reached.address),
+            SessionOutcome::Ended(_) | SessionOutcome::Replaced(_) => self.retry.lock().order.served(&reached.address),
         }
         if let SessionOutcome::Ended(end) = &over
             && let Some(next) = end.next()
@@ -345,7 +345,7 @@ impl Connector {
         let found = self.names.lock().await.look_up(attempt_timeout).await;
         let addresses = {
             let order = &mut self.retry.lock().order;
-            if let Some(next) = found.next {
+            if let Some(next) = &found.next {
                 order.served(next);
             }
             order.of(&found.addresses)
@@ -406,20 +406,16 @@ impl Connector {
 
     /// While the session uses TCP, retries QUIC with a backoff, and returns the QUIC link once it connects.
     async fn retry_quic(&self, present: &FreshLink) -> FreshLink {
-        if !present.is_by_tcp() {
-            return std::future::pending().await;
-        }
+        let Some(address) = present.fallback_address() else { return std::future::pending().await };
         let mut pause = self.transport_choice.lock().pause();
         loop {
             sleep_until(Instant::now() + jitter_up(pause, self.draw())).await;
-            if let Ok(Ok(reached)) = timeout(
-                CONNECT_TIMEOUT,
-                by_quic(present.address, &self.renewal.for_next_connection(), &self.transport_choice),
-            )
-            .await
+            if let Ok(Ok(reached)) =
+                timeout(CONNECT_TIMEOUT, by_quic(address, &self.renewal.for_next_connection(), &self.transport_choice))
+                    .await
             {
-                tracing::info!(address = %present.address, "QUIC connectivity restored");
-                self.transport_choice.lock().returned(present.address, Instant::now());
+                tracing::info!(%address, "QUIC connectivity restored");
+                self.transport_choice.lock().returned(address, Instant::now());
                 return reached;
             }
             pause = Backoff::new(QUIC_AGAIN_MIN, QUIC_AGAIN_MAX).after(pause);

@@ -2,7 +2,6 @@
 //! serial number.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,8 +22,10 @@ use twin_transports::limits::{CREDENTIALS_BYTES_MAX, SELF_TEST_BYTES_MAX};
 use twin_transports::link::Link;
 use twin_transports::private_file;
 
+use crate::http_proxy::HttpProxy;
 use crate::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, FAREWELL_TIMEOUT};
 use crate::nodes::NodeList;
+use crate::session::address::NodeAddress;
 use crate::session::attempt::reach;
 use crate::session::end::SessionEnd;
 use crate::session::transport_choice::TransportChoice;
@@ -73,6 +74,7 @@ pub struct Enrolment {
     secret: GatewaySecret,
     credentials_path: PathBuf,
     transport_choice: Arc<Mutex<TransportChoice>>,
+    http_proxy: Option<Arc<HttpProxy>>,
 }
 
 fn in_file(path: &Path, error: impl Display) -> EnrolmentError {
@@ -123,7 +125,20 @@ impl Enrolment {
         }
         let secret = GatewaySecret::from_bytes(&key.secret).map_err(|error| in_file(&path, error))?;
         let credentials_path = state_dir.join(CREDENTIALS_FILE);
-        Ok(Self { invitation, serial: key.serial, secret, credentials_path, transport_choice: Arc::default() })
+        Ok(Self {
+            invitation,
+            serial: key.serial,
+            secret,
+            credentials_path,
+            transport_choice: Arc::default(),
+            http_proxy: None,
+        })
+    }
+
+    /// Sets the proxy through which [`Self::ask`] reaches the nodes, like [`Extensions::http_proxy`](crate::Extensions::http_proxy).
+    #[must_use]
+    pub fn with_http_proxy(self, proxy: Option<HttpProxy>) -> Self {
+        Self { http_proxy: proxy.map(Arc::new), ..self }
     }
 
     /// The stored credentials; `None`: the box is not enrolled yet.
@@ -160,7 +175,7 @@ impl Enrolment {
         let mut addresses = Vec::new();
         let mut failures = Vec::new();
         for node in NodeList::of_option(nodes).map_err(|error| error.to_string())?.into_addresses() {
-            match timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(node.clone())).await {
+            match timeout(CONNECT_TIMEOUT, NodeAddress::resolve(node.clone(), self.http_proxy.clone())).await {
                 Ok(Ok(found)) => addresses.extend(found),
                 _ => failures.push(format!("cannot resolve {node}")),
             }
@@ -185,11 +200,11 @@ impl Enrolment {
         Credentials { site, name, product_key, identity: self.secret.clone().into(), ca, server_name, file: None }
     }
 
-    async fn ask_at(&self, address: SocketAddr, request: &Enrol) -> Result<EnrolAnswer, SessionEnd> {
+    async fn ask_at(&self, address: NodeAddress, request: &Enrol) -> Result<EnrolAnswer, SessionEnd> {
         // Use placeholder credentials: connecting needs only the CA and the server's name.
         let name = GatewayName::new("unnamed").map_err(SessionEnd::failed)?;
         let trust = Arc::new(self.credentials_of(GatewayId { site: SiteId::default_site(), name }, String::new()));
-        let reached = Box::pin(reach(address, trust, CONNECT_TIMEOUT, Arc::clone(&self.transport_choice))).await?;
+        let reached = Box::pin(reach(&address, trust, CONNECT_TIMEOUT, Arc::clone(&self.transport_choice))).await?;
         let answer = timeout(CONNECT_TIMEOUT, self.exchange(&reached.link, request)).await;
         reached.link.close("");
         drop(timeout(FAREWELL_TIMEOUT, reached.gone()).await);

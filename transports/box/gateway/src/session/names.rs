@@ -1,18 +1,21 @@
 //! Resolves the nodes' host names. This is repeated for each search, because their addresses may have changed.
 
 use std::io;
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
+use crate::http_proxy::HttpProxy;
 use crate::limits::NEXT_NODE_AFTER;
 use crate::nodes::NodeList;
+use crate::session::address::NodeAddress;
 
 /// Resolves a `host:port`.
-type DnsLookup = fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
+type DnsLookup = Box<dyn Fn(String) -> Lookup + Send>;
+type Lookup = BoxFuture<'static, io::Result<Vec<NodeAddress>>>;
 
 /// The nodes' host names, and their last known addresses.
 pub(crate) struct NodeNameResolver {
@@ -21,7 +24,7 @@ pub(crate) struct NodeNameResolver {
     /// The node to which the gateway was last redirected.
     next: Option<String>,
     /// The lookups in progress: at most one per name, however long the resolver takes.
-    lookups: FuturesUnordered<BoxFuture<'static, (String, io::Result<Vec<SocketAddr>>)>>,
+    lookups: FuturesUnordered<BoxFuture<'static, (String, io::Result<Vec<NodeAddress>>)>>,
 }
 
 struct NodeHostName {
@@ -30,7 +33,7 @@ struct NodeHostName {
     is_from_cluster: bool,
     is_lookup_pending: bool,
     /// The addresses from the last lookup that found any.
-    addresses: Vec<SocketAddr>,
+    addresses: Vec<NodeAddress>,
     failure: Option<String>,
 }
 
@@ -38,18 +41,16 @@ struct NodeHostName {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResolvedAddresses {
     /// The addresses of each name.
-    pub(crate) addresses: Vec<Vec<SocketAddr>>,
+    pub(crate) addresses: Vec<Vec<NodeAddress>>,
     /// The address to try first, after a redirect.
-    pub(crate) next: Option<SocketAddr>,
+    pub(crate) next: Option<NodeAddress>,
     /// The reasons why names have no address.
     pub(crate) failures: Vec<String>,
 }
 
 impl NodeNameResolver {
-    pub(crate) fn new(nodes: NodeList) -> Self {
-        Self::looked_up_by(nodes, |name| {
-            Box::pin(async move { tokio::net::lookup_host(name).await.map(Iterator::collect) })
-        })
+    pub(crate) fn new(nodes: NodeList, proxy: Option<Arc<HttpProxy>>) -> Self {
+        Self::looked_up_by(nodes, Box::new(move |name| Box::pin(NodeAddress::resolve(name, proxy.clone()))))
     }
 
     fn looked_up_by(nodes: NodeList, look_up: DnsLookup) -> Self {
@@ -95,7 +96,7 @@ impl NodeNameResolver {
         }
         let next = self.next.take().and_then(|next| self.all.iter().find(|name| name.text == next));
         let mut found = ResolvedAddresses {
-            next: next.and_then(|name| name.addresses.first()).copied(),
+            next: next.and_then(|name| name.addresses.first()).cloned(),
             ..ResolvedAddresses::default()
         };
         for name in &self.all {
@@ -115,7 +116,7 @@ impl NodeHostName {
         Self { text, is_from_cluster, is_lookup_pending: false, addresses: Vec::new(), failure: None }
     }
 
-    fn note(&mut self, result: io::Result<Vec<SocketAddr>>) {
+    fn note(&mut self, result: io::Result<Vec<NodeAddress>>) {
         self.is_lookup_pending = false;
         match result {
             Ok(addresses) if addresses.is_empty() => self.failure = Some("no addresses found".into()),
@@ -133,12 +134,12 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(2);
 
-    fn names(list: &str, look_up: DnsLookup) -> NodeNameResolver {
-        NodeNameResolver::looked_up_by(NodeList::of_option(list).unwrap(), look_up)
+    fn names(list: &str, look_up: fn(String) -> Lookup) -> NodeNameResolver {
+        NodeNameResolver::looked_up_by(NodeList::of_option(list).unwrap(), Box::new(look_up))
     }
 
-    fn address(text: &str) -> Vec<SocketAddr> {
-        vec![text.parse().unwrap()]
+    fn address(text: &str) -> Vec<NodeAddress> {
+        vec![NodeAddress::Socket(text.parse().unwrap())]
     }
 
     #[tokio::test(start_paused = true)]
@@ -184,17 +185,20 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_listed_by_the_cluster_follow_the_configured_ones() {
-        let mut names = NodeNameResolver::new("127.0.0.1:1".parse().unwrap());
+        let mut names = NodeNameResolver::new("127.0.0.1:1".parse().unwrap(), None);
         let known = async |names: &mut NodeNameResolver| names.look_up(PATIENCE).await.addresses.concat();
         names.update_known_nodes(&["127.0.0.1:2".into(), "127.0.0.1:1".into(), "127.0.0.1:3".into()]);
-        assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"].map(|it| address(it)[0]));
+        assert_eq!(
+            known(&mut names).await,
+            ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"].map(|it| address(it).remove(0))
+        );
         names.update_known_nodes(&["127.0.0.1:3".into()]);
-        assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:3"].map(|it| address(it)[0]));
+        assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:3"].map(|it| address(it).remove(0)));
     }
 
     #[tokio::test]
     async fn ip_addresses_need_no_dns() {
-        let mut names = NodeNameResolver::new("127.0.0.1:1,[::1]:2".parse().unwrap());
+        let mut names = NodeNameResolver::new("127.0.0.1:1,[::1]:2".parse().unwrap(), None);
         let found = names.look_up(PATIENCE).await;
         assert_eq!(found.addresses, [address("127.0.0.1:1"), address("[::1]:2")]);
     }

@@ -1,54 +1,54 @@
 //! The order in which node addresses are tried. Plain data.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use crate::limits::ADDRESSES_MAX;
+use crate::session::address::NodeAddress;
 
 /// Preferences among addresses, learned from earlier sessions.
 #[derive(Debug, Default)]
 pub(crate) struct AddressPreference {
     /// The address that served last, which is tried first.
-    first: Option<SocketAddr>,
+    first: Option<NodeAddress>,
     /// Addresses that ended a session, or did not answer, since they last served.
-    last: Vec<SocketAddr>,
+    last: Vec<NodeAddress>,
 }
 
 impl AddressPreference {
     /// Prefers this address next time: its session was healthy until the link failed, or the gateway was redirected to
     /// it.
-    pub(crate) fn served(&mut self, address: SocketAddr) {
-        self.last.retain(|last| *last != address);
-        self.first = Some(address);
+    pub(crate) fn served(&mut self, address: &NodeAddress) {
+        self.last.retain(|last| last != address);
+        self.first = Some(address.clone());
     }
 
     /// Moves this address to the end of the order: its node refused the gateway, failed verification, or did not
     /// respond.
-    pub(crate) fn left(&mut self, address: SocketAddr) {
-        self.first = self.first.filter(|first| *first != address);
-        self.last.retain(|last| *last != address);
+    pub(crate) fn left(&mut self, address: &NodeAddress) {
+        self.first = self.first.take().filter(|first| first != address);
+        self.last.retain(|last| last != address);
         if self.last.len() >= ADDRESSES_MAX {
             self.last.remove(0);
         }
-        self.last.push(address);
+        self.last.push(address.clone());
     }
 
     /// Orders the addresses of all names. Each name's first address comes before any further ones, which often lead to
     /// the same nodes. The learned preferences override that order.
-    pub(crate) fn of(&self, names: &[Vec<SocketAddr>]) -> VecDeque<SocketAddr> {
+    pub(crate) fn of(&self, names: &[Vec<NodeAddress>]) -> VecDeque<NodeAddress> {
         let longest = names.iter().map(Vec::len).max().unwrap_or(0);
-        let mut addresses: Vec<SocketAddr> = Vec::new();
+        let mut addresses: Vec<NodeAddress> = Vec::new();
         for index in 0..longest.min(ADDRESSES_MAX) {
             for address in names.iter().filter_map(|name| name.get(index)) {
                 if !addresses.contains(address) && addresses.len() < ADDRESSES_MAX {
-                    addresses.push(*address);
+                    addresses.push(address.clone());
                 }
             }
         }
         // The sort is stable, so addresses without a preference keep their order.
         addresses.sort_by_key(|address| match self.last.iter().position(|last| last == address) {
             Some(position) => position + 2,
-            None => usize::from(self.first != Some(*address)),
+            None => usize::from(self.first.as_ref() != Some(address)),
         });
         addresses.into()
     }
@@ -58,8 +58,8 @@ impl AddressPreference {
 mod tests {
     use super::*;
 
-    fn at(last: u8) -> SocketAddr {
-        ([10, 0, 0, last], 8443).into()
+    fn at(last: u8) -> NodeAddress {
+        NodeAddress::Socket(([10, 0, 0, last], 8443).into())
     }
 
     #[test]
@@ -67,29 +67,30 @@ mod tests {
         let names = [vec![at(1), at(11)], vec![at(2), at(1)], vec![at(3)]];
         let mut order = AddressPreference::default();
         assert_eq!(order.of(&names), [at(1), at(2), at(3), at(11)]);
-        order.served(at(3));
+        order.served(&at(3));
         assert_eq!(order.of(&names), [at(3), at(1), at(2), at(11)]);
-        order.left(at(3));
+        order.left(&at(3));
         assert_eq!(order.of(&names), [at(1), at(2), at(11), at(3)]);
-        order.left(at(1));
+        order.left(&at(1));
         assert_eq!(order.of(&names), [at(2), at(11), at(3), at(1)]);
-        order.served(at(3));
+        order.served(&at(3));
         assert_eq!(order.of(&names), [at(3), at(2), at(11), at(1)]);
-        order.served(at(1));
-        order.served(at(99));
+        order.served(&at(1));
+        order.served(&at(99));
         assert_eq!(order.of(&names), [at(1), at(2), at(3), at(11)], "it is no address of theirs any more");
     }
 
     #[test]
     fn host_name_with_many_addresses_does_not_crowd_out_other_hosts() {
-        let many: Vec<SocketAddr> = (0..60_000).map(|port| ([10, 0, 0, 1], port).into()).collect();
+        let many: Vec<NodeAddress> =
+            (0..60_000).map(|port| NodeAddress::Socket(([10, 0, 0, 1], port).into())).collect();
         let mut order = AddressPreference::default();
         for address in &many {
-            order.left(*address);
+            order.left(address);
         }
         assert_eq!(order.last.len(), ADDRESSES_MAX);
         let order = order.of(&[many, vec![at(2)]]);
-        assert_eq!((order.len(), order[1]), (ADDRESSES_MAX, at(2)));
+        assert_eq!((order.len(), &order[1]), (ADDRESSES_MAX, &at(2)));
         assert!(AddressPreference::default().of(&[]).is_empty());
     }
 }

@@ -1,17 +1,21 @@
 //! Measures the round-trip time to a node without a session, a handshake or any state on the node.
 //!
 //! Every QUIC server, even a standby that refuses gateways, answers a packet of a reserved version with a Version
-//! Negotiation packet (RFC 9000, sections 6 and 15). If a site's firewall blocks UDP, a TCP connect is timed instead.
+//! Negotiation packet (RFC 9000, sections 6 and 15). If a site's firewall blocks UDP, a TCP connect is timed instead, or
+//! an HTTP proxy's tunnel.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 use twin_transports::entropy::{Entropy, random_array};
 
+use crate::http_proxy::HttpProxy;
 use crate::limits::{PROBE_TIMEOUT, PROBES};
+use crate::session::address::NodeAddress;
 
 /// Servers drop a shorter packet of an unknown version.
 const PACKET_BYTES: usize = 1200;
@@ -22,13 +26,23 @@ const RESERVED_VERSION: [u8; 4] = [0x1a, 0x2a, 0x3a, 0x4a];
 const FIRST_BYTE: u8 = 0xe0;
 
 /// Returns the shortest of several round-trip times to `host:port`, or `None` if the node did not respond.
-pub(super) async fn round_trip(node: &str, by_udp: bool, entropy: &dyn Entropy) -> Option<Duration> {
-    let addresses = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(node)).await.ok()?.ok()?;
+pub(super) async fn round_trip(
+    node: &str,
+    proxy: Option<Arc<HttpProxy>>,
+    by_udp: bool,
+    entropy: &dyn Entropy,
+) -> Option<Duration> {
+    let addresses = timeout(PROBE_TIMEOUT, NodeAddress::resolve(node.to_owned(), proxy)).await.ok()?.ok()?;
     // A name may have an address of a family that this box has no route for.
-    for address in addresses.take(2) {
+    for address in addresses.iter().take(2) {
         let mut shortest = None;
         for _ in 0..PROBES {
-            let probe = async { if by_udp { by_quic(address, entropy).await } else { by_tcp(address).await } };
+            let probe = async {
+                match address {
+                    NodeAddress::Socket(address) if by_udp => by_quic(*address, entropy).await,
+                    _ => by_tcp(address).await,
+                }
+            };
             if let Ok(Ok(took)) = timeout(PROBE_TIMEOUT, probe).await {
                 shortest = Some(took.min(shortest.unwrap_or(took)));
             }
@@ -40,9 +54,9 @@ pub(super) async fn round_trip(node: &str, by_udp: bool, entropy: &dyn Entropy) 
     None
 }
 
-async fn by_tcp(address: SocketAddr) -> io::Result<Duration> {
+async fn by_tcp(address: &NodeAddress) -> io::Result<Duration> {
     let begun = Instant::now();
-    TcpStream::connect(address).await.map(|_| begun.elapsed())
+    address.connect_tcp().await.map(|_| begun.elapsed())
 }
 
 async fn by_quic(address: SocketAddr, entropy: &dyn Entropy) -> io::Result<Duration> {
@@ -93,7 +107,7 @@ mod tests {
     #[tokio::test]
     async fn listening_tcp_port_is_measured_and_an_invalid_address_is_not() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(by_tcp(listener.local_addr().unwrap()).await.is_ok());
-        assert_eq!(round_trip("no port", true, &SystemEntropy::new()).await, None);
+        assert!(by_tcp(&NodeAddress::Socket(listener.local_addr().unwrap())).await.is_ok());
+        assert_eq!(round_trip("no port", None, true, &SystemEntropy::new()).await, None);
     }
 }

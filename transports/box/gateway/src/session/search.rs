@@ -8,7 +8,6 @@
 //! addresses may belong to the same node, where a gateway's second session would end its first.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use twin_transports::auth::Credentials;
 
 use crate::limits::NEXT_NODE_AFTER;
+use crate::session::address::NodeAddress;
 use crate::session::answers::ConnectOutcomes;
 use crate::session::attempt::{FreshLink, reach};
 use crate::session::end::SessionEnd;
@@ -27,7 +27,7 @@ use crate::session::transport_choice::TransportChoice;
 /// The attempts in progress, and the outcomes of finished ones. Dropping the search closes every connection that was
 /// not taken.
 pub(crate) struct NodeSearch<P> {
-    waiting: VecDeque<SocketAddr>,
+    waiting: VecDeque<NodeAddress>,
     /// When to try the next address. Brought forward when an attempt finishes.
     next_at: Instant,
     pub(super) next_after: Duration,
@@ -43,11 +43,11 @@ pub(crate) struct NodeSearch<P> {
     /// Returns the delay before retrying a node after this outcome, or `None` for no retry.
     repeat_after: P,
     /// The time of each node's scheduled retry.
-    again_at: HashMap<SocketAddr, Instant>,
+    again_at: HashMap<NodeAddress, Instant>,
 }
 
 struct ConnectAttempt {
-    address: SocketAddr,
+    address: NodeAddress,
     /// Whether this is a retry of the address.
     is_repeated: bool,
     result: Result<FreshLink, SessionEnd>,
@@ -55,7 +55,7 @@ struct ConnectAttempt {
 
 impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     pub(crate) fn new(
-        addresses: VecDeque<SocketAddr>,
+        addresses: VecDeque<NodeAddress>,
         answers: ConnectOutcomes,
         credentials: Arc<Credentials>,
         transport_choice: Arc<Mutex<TransportChoice>>,
@@ -94,11 +94,11 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     }
 
     /// Records that an address gave no session, and schedules a retry if the outcome calls for one.
-    pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
+    pub(crate) fn note(&mut self, address: NodeAddress, end: SessionEnd) {
         if let Some(pause) = (self.repeat_after)(&end) {
             let again_at = Instant::now() + pause;
-            self.again_at.insert(address, again_at);
-            self.ask(address, Some(again_at));
+            self.again_at.insert(address.clone(), again_at);
+            self.ask(address.clone(), Some(again_at));
         }
         self.answers.note(address, end);
     }
@@ -109,13 +109,13 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     }
 
     /// Addresses that did not respond, or whose connection failed.
-    pub(crate) fn failed(&self) -> impl Iterator<Item = SocketAddr> {
+    pub(crate) fn failed(&self) -> impl Iterator<Item = &NodeAddress> {
         self.answers.failed()
     }
 
     /// Returns the reason why the search ended.
     pub(crate) fn into_end(self) -> SessionEnd {
-        let of_busy = self.answers.busy().filter_map(|address| self.again_at.get(&address).copied()).min();
+        let of_busy = self.answers.busy().filter_map(|address| self.again_at.get(address).copied()).min();
         self.answers.into_end(of_busy.or(self.again_at.into_values().min()))
     }
 
@@ -138,7 +138,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         self.ask(address, None);
     }
 
-    fn ask(&mut self, address: SocketAddr, again_at: Option<Instant>) {
+    fn ask(&mut self, address: NodeAddress, again_at: Option<Instant>) {
         let credentials = Arc::clone(&self.credentials);
         let attempt_timeout = self.attempt_timeout;
         let transport_choice = Arc::clone(&self.transport_choice);
@@ -146,11 +146,8 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
             if let Some(again_at) = again_at {
                 sleep_until(again_at).await;
             }
-            ConnectAttempt {
-                address,
-                is_repeated: again_at.is_some(),
-                result: reach(address, credentials, attempt_timeout, transport_choice).await,
-            }
+            let result = reach(&address, credentials, attempt_timeout, transport_choice).await;
+            ConnectAttempt { address, is_repeated: again_at.is_some(), result }
         }));
     }
 
@@ -200,7 +197,7 @@ mod tests {
         }
 
         /// Starts a server that accepts connections and sends nothing on them.
-        fn start(&self, alpn: Option<&[u8]>) -> (Endpoint, SocketAddr) {
+        fn start(&self, alpn: Option<&[u8]>) -> (Endpoint, NodeAddress) {
             let mut tls = self.certificates.quic_server_config().unwrap();
             tls.alpn_protocols = alpn.map_or(tls.alpn_protocols, |alpn| vec![alpn.to_vec()]);
             let any = "127.0.0.1:0".parse().unwrap();
@@ -212,10 +209,10 @@ mod tests {
                     connections.extend(incoming.await.ok());
                 }
             });
-            (endpoint, addr)
+            (endpoint, NodeAddress::Socket(addr))
         }
 
-        fn search(&self, addresses: &[SocketAddr]) -> NodeSearch<fn(&SessionEnd) -> Option<Duration>> {
+        fn search(&self, addresses: &[NodeAddress]) -> NodeSearch<fn(&SessionEnd) -> Option<Duration>> {
             let credentials = Credentials {
                 site: SiteId::new("s").unwrap(),
                 name: GatewayName::new("g").unwrap(),
@@ -225,7 +222,7 @@ mod tests {
                 server_name: SERVER_NAME.into(),
                 file: None,
             };
-            let addresses = addresses.iter().copied().collect();
+            let addresses = addresses.iter().cloned().collect();
             let pause = |end: &SessionEnd| ReconnectState::new().repeat_after(end, Duration::ZERO, 0);
             NodeSearch::new(
                 addresses,
@@ -238,10 +235,10 @@ mod tests {
         }
     }
 
-    fn silent() -> (UdpSocket, SocketAddr) {
+    fn silent() -> (UdpSocket, NodeAddress) {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let addr = socket.local_addr().unwrap();
-        (socket, addr)
+        (socket, NodeAddress::Socket(addr))
     }
 
     #[tokio::test]
@@ -250,7 +247,7 @@ mod tests {
         // Trying them sequentially would exceed the test's timeout, since QUIC gives each 15 s.
         let (_sockets, mut addresses): (Vec<_>, Vec<_>) = (0..5).map(|_| silent()).unzip();
         let (_node, active) = nodes.start(None);
-        addresses.push(active);
+        addresses.push(active.clone());
         let mut search = nodes.search(&addresses);
         let link = tokio::time::timeout(WAIT, search.next()).await.expect("a connection in time").unwrap();
         assert_eq!(link.address, active);
@@ -261,11 +258,11 @@ mod tests {
         let nodes = Nodes::new();
         let (_socket, silent) = silent();
         let (_node, address) = nodes.start(None);
-        let mut search = nodes.search(&[address, silent]);
+        let mut search = nodes.search(&[address.clone(), silent]);
         assert!(search.next().await.is_some());
         let retry_after = Some(Duration::ZERO);
         search.note(
-            address,
+            address.clone(),
             SessionEnd::Refused { code: "busy".into(), message: String::new(), retry_after, next: None },
         );
         assert_eq!(search.next().await.map(|link| link.address), Some(address));
@@ -275,7 +272,7 @@ mod tests {
     async fn a_standby_that_becomes_active_is_found_while_another_address_is_silent() {
         let nodes = Nodes::new();
         let ((_socket, silent), (node, addr)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
-        let mut search = nodes.search(&[addr, silent]);
+        let mut search = nodes.search(&[addr.clone(), silent]);
         while search.answers.is_empty() {
             assert!(tokio::time::timeout(WAIT, search.step()).await.expect("an answer in time"));
         }
@@ -289,12 +286,12 @@ mod tests {
     async fn failed_search_reports_the_standbys_retry_time() {
         let nodes = Nodes::new();
         let ((_socket, silent), (_node, standby)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
-        let mut search = nodes.search(&[silent, standby]);
+        let mut search = nodes.search(&[silent.clone(), standby]);
         search.attempt_timeout = Duration::from_secs(2);
         search.repeat_after = |end| matches!(end, SessionEnd::Standby(_)).then_some(FOR_EVER);
         let begun = Instant::now();
         assert!(tokio::time::timeout(WAIT, search.next()).await.expect("an end in time").is_none());
-        assert_eq!(search.failed().collect::<Vec<_>>(), [silent]);
+        assert_eq!(search.failed().collect::<Vec<_>>(), [&silent]);
         let again_at = search.into_end().again_at().unwrap();
         assert!(again_at > begun + FOR_EVER && again_at < Instant::now() + FOR_EVER);
     }
@@ -303,7 +300,7 @@ mod tests {
     async fn search_ends_when_all_addresses_have_responded() {
         let nodes = Nodes::new();
         let ((_first, first), (_second, second)) = (nodes.start(Some(STANDBY_ALPN)), nodes.start(Some(STANDBY_ALPN)));
-        let mut search = nodes.search(&[first, second]);
+        let mut search = nodes.search(&[first.clone(), second.clone()]);
         assert!(tokio::time::timeout(WAIT, search.next()).await.expect("an end in time").is_none());
         let end = search.into_end();
         assert!(matches!(end.decisive(), SessionEnd::Standby(_)), "{end}");

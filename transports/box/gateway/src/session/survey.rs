@@ -37,7 +37,10 @@ impl SurveyState {
         loop {
             self.wake.notified().await;
             let Some(Survey { number, nodes }) = self.asked.lock().take() else { continue };
-            let measured = join_all(nodes.iter().map(|node| round_trip(node, by_udp, &*shared.entropy))).await;
+            let measured = join_all(
+                nodes.iter().map(|node| round_trip(node, shared.http_proxy.clone(), by_udp, &*shared.entropy)),
+            )
+            .await;
             let round_trips_us = measured.into_iter().map(|took| u32::try_from(took?.as_micros()).ok()).collect();
             *self.answer.lock() = Some(SurveyAnswer { number, round_trips_us });
             shared.control_wake.notify_one();

@@ -1,0 +1,48 @@
+//! The target of a connection attempt.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use tokio::net::TcpStream;
+use twin_transports::link::set_tcp_options;
+
+use crate::http_proxy::HttpProxy;
+
+/// Where a gateway connects to reach a node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum NodeAddress {
+    /// An IP address and port.
+    Socket(SocketAddr),
+    /// A `host:port` that an HTTP proxy resolves and connects to.
+    Tunnel { node: String, proxy: Arc<HttpProxy> },
+}
+
+impl NodeAddress {
+    /// Resolves a node's `host:port`. With a proxy there is no other address, so nothing bypasses it.
+    pub(crate) async fn resolve(node: String, proxy: Option<Arc<HttpProxy>>) -> io::Result<Vec<Self>> {
+        match proxy {
+            Some(proxy) => Ok(vec![Self::Tunnel { node, proxy }]),
+            None => Ok(tokio::net::lookup_host(node).await?.map(Self::Socket).collect()),
+        }
+    }
+
+    /// Opens a TCP connection that leads to the node. The caller sets the timeout.
+    pub(crate) async fn connect_tcp(&self) -> io::Result<TcpStream> {
+        let stream = match self {
+            Self::Socket(address) => TcpStream::connect(address).await?,
+            Self::Tunnel { node, proxy } => proxy.tunnel(node).await?,
+        };
+        set_tcp_options(&stream)?;
+        Ok(stream)
+    }
+}
+
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket(address) => address.fmt(f),
+            Self::Tunnel { node, proxy } => write!(f, "{node} through the HTTP proxy {proxy}"),
+        }
+    }
+}
