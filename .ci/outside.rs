@@ -3,7 +3,7 @@
 pub use twin_gateway::redb;
 pub use twin_gateway::{
     Alarm, AppendError, AttachmentNo, Body, Boot, Class, ClientCertificate, Clock, Counters, Credentials,
-    CredentialsError, CreditLeft, DeadLetter, DeadLetterId, DeadLetterPage, DesiredChange, DesiredChanges,
+    CredentialsError, CreditLeft, DeadLetter, DeadLetterId, DeadLetterPage, DecodeError, DesiredChange, DesiredChanges,
     DirectoryDisk, Entropy, EntropyError, Gateway, GatewayHealth, GatewayId, GatewayName, GatewaySecret, GetError,
     HealthError, IdError, Identity, Incarnation, LOST_EVENT, Lan, ListedDeadLetter, Members, MethodAnswer, MethodCall,
     NodeList, NodeListError, NotAcked, NotReplayed, Number, OUTBOX_FILE, Office, Op, OpenError, OpenView, Options,

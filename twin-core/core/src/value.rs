@@ -1,5 +1,7 @@
 //! JSON values as twins hold them, and their comparison by value.
 
+mod decode;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -7,7 +9,9 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limits::NESTING_MAX;
+use crate::limits::{INTEGER_MAX, NESTING_MAX};
+
+pub use decode::DecodeError;
 
 /// An object's members, in key order.
 pub type Members = BTreeMap<Box<str>, Value>;
@@ -68,6 +72,47 @@ impl Value {
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The member `key`, if the value is an object that has it.
+    pub fn get(&self, key: &str) -> Option<&Self> {
+        self.as_object()?.get(key)
+    }
+
+    /// The elements, if the value is an array.
+    pub fn as_array(&self) -> Option<&[Self]> {
+        match self {
+            Self::Array(items) => Some(items),
+            _ => None,
+        }
+    }
+
+    /// The boolean, if the value is one.
+    pub fn as_bool(&self) -> Option<bool> {
+        match self {
+            Self::Bool(bool) => Some(*bool),
+            _ => None,
+        }
+    }
+
+    /// The number, if the value is a float or an integer.
+    pub fn as_f64(&self) -> Option<f64> {
+        match *self {
+            Self::Number(Number::Integer(integer)) => Some(integer as f64),
+            Self::Number(Number::Float(float)) => Some(float),
+            _ => None,
+        }
+    }
+
+    /// The number, if the value is an integer, or a whole float within +-2^52, such as `3.0`.
+    pub fn as_i64(&self) -> Option<i64> {
+        match *self {
+            Self::Number(Number::Integer(integer)) => Some(integer),
+            Self::Number(Number::Float(float)) if float.fract() == 0.0 && float.abs() <= INTEGER_MAX as f64 => {
+                Some(float as i64)
+            }
             _ => None,
         }
     }

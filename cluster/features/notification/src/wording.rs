@@ -7,7 +7,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteProfile;
-use twin_core::value::{Members, Number, Value};
+use twin_core::value::{Members, Value};
 use twin_words::Language;
 
 use crate::look::with_owner;
@@ -77,14 +77,6 @@ pub(crate) struct Wording {
     pub(crate) alarm: AlarmWords,
     /// The descriptions of the properties in the alarm's details.
     pub(crate) properties: Members,
-}
-
-const fn number(value: &Value) -> Option<f64> {
-    match value {
-        Value::Number(Number::Integer(number)) => Some(*number as f64),
-        Value::Number(Number::Float(number)) => Some(*number),
-        _ => None,
-    }
 }
 
 fn plain(value: &Value) -> String {
@@ -162,8 +154,11 @@ impl Wording {
     fn detail(&self, name: &str, value: &Value, details: &Members) -> String {
         let language = self.style.language;
         let Some(description) = self.properties.get(name).and_then(Value::as_object) else {
-            let value =
-                if number(value).is_some() { plain(value).replace('.', language.decimal_mark()) } else { plain(value) };
+            let value = if value.as_f64().is_some() {
+                plain(value).replace('.', language.decimal_mark())
+            } else {
+                plain(value)
+            };
             return match name {
                 "reason" => language.say("Reason: {reason}", &[("reason", &value)]),
                 "property" => format!("{}: {value}", language.say("Value", &[])),
@@ -173,11 +168,11 @@ impl Wording {
         let text = |member| description.get(member).and_then(Value::as_str);
         // The details have a device's own limit as it was when the alarm opened.
         let limit = |side, tag| text(tag).and_then(|tag| details.get(tag)).or(description.get(side));
-        let exceeded = limit("max", "maxTag").filter(|max| number(value) > number(max));
-        let exceeded = exceeded.or(limit("min", "minTag").filter(|min| number(value) < number(min)));
+        let exceeded = limit("max", "maxTag").filter(|max| value.as_f64() > max.as_f64());
+        let exceeded = exceeded.or(limit("min", "minTag").filter(|min| value.as_f64() < min.as_f64()));
         let title = text("title").unwrap_or(name);
         let shown = self.value(name, value, description);
-        match exceeded.filter(|_| number(value).is_some()).map(|limit| self.value(name, limit, description)) {
+        match exceeded.filter(|_| value.as_f64().is_some()).map(|limit| self.value(name, limit, description)) {
             Some(limit) => language.say(
                 "{name} was {value}; the limit is {limit}",
                 &[("name", title), ("value", &shown), ("limit", &limit)],
@@ -189,7 +184,7 @@ impl Wording {
     /// Only the rule's own reading is converted by default, since another value may be a difference.
     fn value(&self, name: &str, value: &Value, description: &Members) -> String {
         let label = description.get("labels").and_then(|labels| labels.as_object()?.get(&*plain(value)));
-        let (None, Some(stored)) = (label, number(value)) else { return plain(label.unwrap_or(value)) };
+        let (None, Some(stored)) = (label, value.as_f64()) else { return plain(label.unwrap_or(value)) };
         let is_reading = self.alarm.property.as_deref() == Some(name);
         let is_absolute = description.get("absolute").map_or(is_reading, |flag| *flag == Value::Bool(true));
         let decimals = description.get("decimals").and_then(|decimals| plain(decimals).parse().ok());

@@ -97,7 +97,7 @@ pub use twin_core::path::{Path, PointerError};
 pub use twin_core::provenance::ReportOrigin;
 pub use twin_core::refusal::{Refusal, RuleViolation};
 pub use twin_core::section::{Reported, Section, Versioned};
-pub use twin_core::value::{Members, Number, Value};
+pub use twin_core::value::{DecodeError, Members, Number, Value};
 pub use twin_core::view::{Office, OpenView, TwinView, ViewError};
 pub use twin_transports::auth::{
     ClientCertificate, Credentials, CredentialsError, GatewaySecret, Identity, SecretError,

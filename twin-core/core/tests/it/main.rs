@@ -9,4 +9,5 @@ mod once;
 mod section;
 mod story;
 mod twin_model;
+mod value;
 mod view;

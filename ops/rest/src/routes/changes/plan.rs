@@ -353,11 +353,7 @@ fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Res
 }
 
 fn percent(value: &Value, least: u32) -> Option<u32> {
-    let number = match value {
-        Value::Number(Number::Integer(number)) => *number as f64,
-        Value::Number(Number::Float(number)) => *number,
-        _ => return None,
-    };
+    let number = value.as_f64()?;
     (f64::from(least) / 100.0..=100.0).contains(&number).then_some((number * 100.0).round() as u32)
 }
 

@@ -25,7 +25,7 @@ pub struct DesiredChange {
     pub snapshot: bool,
     /// The operations since the previous change handed to the application.
     pub ops: Vec<Op>,
-    /// The full desired value.
+    /// The full desired value. Read it with [`Value::decode`] or [`Value::get`].
     pub desired: Value,
 }
 

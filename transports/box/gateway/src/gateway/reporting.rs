@@ -23,6 +23,9 @@ impl Gateway {
     /// Reports a JSON merge patch of the device's `reported` section, in which `null` removes a property. Returns once
     /// the report is durable: written to the outbox or committed by the node, whichever happens first.
     ///
+    /// To report a struct that implements `Serialize`, pass `&json!(label)`. A member that is `None` or NaN becomes
+    /// `null`. Prefer `f64` to `f32`, whose 2.49 is reported as 2.490000009536743 and so differs from a desired 2.49.
+    ///
     /// While the disk is full, a report that needs an outbox write fails with [`AppendError::NoRoom`], which includes a
     /// retry delay, or waits if `Options::wait_at_cap` is set. Reports accepted earlier wait for the node's
     /// acknowledgement or for free space, whichever comes first.

@@ -1,5 +1,6 @@
 //! Tests of desired changes and method calls.
 
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use twin_core::json::to_compact;
 use twin_core::path::Path;
@@ -35,6 +36,36 @@ async fn desired_change_is_delivered_and_the_devices_response_is_recorded() {
     within("the report", gateway.report(&label, &json!({"price": 3})).await.unwrap().acked()).await.unwrap();
     let convergence = node.world.convergence(&label);
     assert!(convergence.contains("no led") && convergence.contains("applied"), "{convergence}");
+}
+
+#[twin_sim_kernel::test]
+async fn decoded_struct_is_applied_by_reporting_it_and_a_decode_error_is_a_valid_rejection() {
+    #[derive(Debug, Deserialize, Serialize)]
+    struct Label {
+        price: f64,
+        currency: Option<String>,
+    }
+
+    let node = Node::start(World::new(false));
+    let label = id("label-1");
+    node.world.put(&label, r#"{"price": 2}"#);
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = node.gateway("g1", dir.path());
+    gateway.attach(&label).unwrap();
+
+    let change = within("the snapshot", gateway.desired().recv()).await.unwrap();
+    let shown: Label = change.desired.decode().unwrap();
+    within("the report", gateway.report(&label, &json!(shown)).await.unwrap().acked()).await.unwrap();
+    assert!(node.world.convergence(&label).contains("applied"));
+
+    // The error quotes the string, which is longer than a reason may be.
+    node.world.patch_desired(&label, &json!({"price": "x".repeat(2000)}).to_string());
+    let change = within("the delta", gateway.desired().recv()).await.unwrap();
+    let error = change.desired.decode::<Label>().unwrap_err();
+    let receipt = gateway.reject_desired(&label, &error.path, change.version, &error.message).await.unwrap();
+    within("the rejection", receipt.acked()).await.unwrap();
+    let convergence = node.world.convergence(&label);
+    assert!(convergence.contains("rejected") && convergence.contains("invalid type: string"), "{convergence}");
 }
 
 #[twin_sim_kernel::test]
