@@ -87,7 +87,7 @@ fn folder() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-/// Attaches a device, reports a price and waits for the acknowledgement, as `examples/minimal.rs` does.
+/// Attaches a device, reports a price and waits for the acknowledgement.
 async fn example(gateway: &Gateway, twin: &TwinId, price: f64) {
     gateway.attach(twin).unwrap();
     let receipt = gateway.report(twin, &json!({"price": price, "currency": "EUR"})).await.unwrap();

@@ -1,10 +1,39 @@
 //! The gateway SDK: connects the devices behind a gateway to their twins on a Twinmesh node.
 //!
-//! [`Gateway::open`] opens a durable outbox and maintains a session with the node. Messages from devices
-//! ([`Gateway::report`], [`Gateway::event`]) are numbered, made durable and sent, and leave the outbox only after the
-//! node has committed them, or as dead letters. Desired state changes arrive as a stream ([`Gateway::desired`]), and
-//! method calls go to handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's
-//! twins, and [`Gateway::call`] calls their behaviours.
+//! [`Gateway::open`] opens a durable outbox, and maintains a session with the node. Most gateways then need three calls:
+//!
+//! 1. [`Gateway::attach`] starts serving a device.
+//! 2. [`Gateway::desired`] receives what the device should do. [`Value::decode`] turns that into your own type.
+//! 3. [`Gateway::report`] reports the device's state, also while offline. A desired value counts as applied once the
+//!    same value is reported. [`Receipt::acked`] waits until the node has committed the report.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/minimal.rs")]
+//! ```
+//!
+//! # Further calls
+//!
+//! | to | use |
+//! |---|---|
+//! | reject a desired value, or confirm it without a report | [`Gateway::reject_desired`], [`Gateway::ack_desired`] |
+//! | send an event or an alarm | [`Gateway::event`], [`Gateway::alarm`] |
+//! | answer a device's methods | [`Gateway::on_method`] |
+//! | declare whether a device is reachable | [`Gateway::declare`] |
+//! | read the site's twins, or call their behaviours | [`Gateway::get`], [`Gateway::read_all`], [`Gateway::call`] |
+//! | share one uplink with the site's other gateways | [`Options::lan`] |
+//! | find out why a report is waiting | [`Gateway::status`], [`Status::why_waiting`] |
+//! | drain the outbox and stop | [`Gateway::shutdown`] |
+//!
+//! # Reporting in special cases
+//!
+//! | case | instead of `report` |
+//! |---|---|
+//! | the patch is already a [`Value`] | [`Gateway::report_value`] |
+//! | a full outbox should delay the caller, not fail | [`Gateway::report_waiting`] |
+//! | a file or queue is replayed, and must resume after a crash | [`Gateway::report_at`] |
+//! | several reports must be queued atomically | [`Gateway::report_all`], or [`Gateway::report_many`] for a receipt each |
+//! | readings have their own time of measurement | [`Gateway::report_observations`] |
+//! | the rate is so high that building JSON costs too much | [`Gateway::update`], [`Gateway::update_all`] |
 //!
 //! # Guarantees
 //!
@@ -105,8 +134,3 @@ pub use twin_transports::auth::{
 pub use twin_transports::entropy::{Entropy, EntropyError, SystemEntropy};
 pub use twin_transports::frames::fleet::{OPEN_TUNNEL, USE_TUNNEL};
 pub use twin_transports::frames::health::HealthError;
-
-/// Compiles the examples in the manual as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../../docs/gateway-sdk.md")]
-struct Manual;

@@ -6,6 +6,7 @@ mod crashes;
 mod dead_letters;
 mod desired;
 mod disk_full;
+mod examples;
 mod health;
 mod neighbours;
 mod node;
