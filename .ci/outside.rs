@@ -5,7 +5,7 @@ pub use twin_gateway::{
     Alarm, AppendError, AttachmentNo, Body, Boot, Class, ClientCertificate, Clock, Counters, Credentials,
     CredentialsError, CreditLeft, DeadLetter, DeadLetterId, DeadLetterPage, DecodeError, DesiredChange, DesiredChanges,
     DirectoryDisk, Entropy, EntropyError, Gateway, GatewayHealth, GatewayId, GatewayName, GatewaySecret, GetError,
-    HealthError, IdError, Identity, Incarnation, LOST_EVENT, Lan, ListedDeadLetter, Members, MethodAnswer, MethodCall,
+    HealthError, HttpProxy, HttpProxyError, IdError, Identity, Incarnation, LOST_EVENT, Lan, ListedDeadLetter, Members, MethodAnswer, MethodCall,
     NodeList, NodeListError, NotAcked, NotReplayed, Number, OUTBOX_FILE, Office, Op, OpenError, OpenView, Options,
     OutboxDisk, OutboxError, OutboxId, Outlook, Path, PointerError, Property, Receipt, Receipts, Refusal, ReplayError,
     Replayed, Report, ReportError, Reported, RuleViolation, SecretError, Section, Seq, Severity, SiteId, SourcePosition,
