@@ -6,6 +6,7 @@ use clap::Parser as _;
 use futures_util::FutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use twin_otlp::{ExporterOptions, SpanExporterHandle};
 use twin_runner::RunnerCommand;
 
 use crate::cli::{Cli, Command, RunArgs, TokenCommand};
@@ -83,7 +84,14 @@ async fn run_until_signal(args: RunArgs) -> anyhow::Result<ExitCode> {
     if is_stopping() {
         return Ok(ExitCode::SUCCESS);
     }
-    match service::run(args, installers, RunnerCommand::this_program(), std::pin::pin!(stop.clone())).await? {
+
+    let exporter =
+        SpanExporterHandle::start(ExporterOptions { service: "twin-agent", endpoint: None, sample_ratio: None })?;
+    let exit = service::run(args, installers, RunnerCommand::this_program(), std::pin::pin!(stop.clone())).await;
+    if let Some(exporter) = exporter {
+        exporter.shutdown().await;
+    }
+    match exit? {
         Exit::Updated if is_stopping() => Ok(ExitCode::SUCCESS),
         Exit::Stopped => Ok(ExitCode::SUCCESS),
         Exit::Confirmed => Ok(ExitCode::from(install::CONFIRMED)),

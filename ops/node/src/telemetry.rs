@@ -1,8 +1,4 @@
 //! Sets up non-blocking logging to stderr, and the export of spans to an OpenTelemetry collector if one is configured.
-//!
-//! A trace runs gateway -> session -> grain -> commit. Gateways send a `traceparent` with sampled batches, and REST
-//! clients with their requests. The side that starts a trace decides whether it is sampled; the ratio here applies to
-//! traces that start at this node.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 
@@ -72,14 +68,6 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
         endpoint: options.otlp_endpoint.as_deref(),
         sample_ratio: options.sample_ratio,
     })?;
-    let spans = exporter.as_ref().map(|exporter| {
-        // Export only our own spans: those of libraries cost more than they are worth. The debug spans of reads exist
-        // only for this export.
-        let ours = EnvFilter::new(
-            "off,twin_node=info,twin_node::reads=debug,twin_rest=info,twin_cluster=info,twin_transports=info,twin_storage=info,twin_core=info,twin_gateway=info",
-        );
-        tracing_opentelemetry::layer().with_tracer(exporter.tracer()).with_filter(ours)
-    });
     let logs = tracing_subscriber::fmt::layer().with_writer(LogLine);
     let logs = if options.json {
         logs.json().with_filter(filter).boxed()
@@ -87,7 +75,7 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
         // Without colours: they would need the subscriber's `ansi` feature, which panics at run time where it is missing.
         logs.with_ansi(false).with_filter(filter).boxed()
     };
-    tracing_subscriber::registry().with(spans).with(logs).try_init().map_err(|_| TelemetryError::Twice)?;
+    tracing_subscriber::registry().with(logs).try_init().map_err(|_| TelemetryError::Twice)?;
     LOG.start();
     log_panics();
     Ok(Telemetry { exporter })
@@ -114,11 +102,6 @@ pub fn exit_with(last_line: Option<&str>) {
 }
 
 impl Telemetry {
-    /// Whether traces are exported.
-    pub fn exports(&self) -> bool {
-        self.exporter.is_some()
-    }
-
     /// Flushes the buffered spans. Waits a few seconds at most.
     pub async fn shutdown(self) {
         if let Some(exporter) = self.exporter {

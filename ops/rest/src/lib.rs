@@ -23,7 +23,6 @@ mod route;
 mod routes;
 mod routing;
 mod state;
-pub mod traces;
 
 pub use bidi::escape_bidi_controls;
 pub use connections::forwarded::ForwardedStreams;

@@ -269,7 +269,6 @@ impl ReplayArgs {
             decimal: self.decimal.map(DecimalMark::decimal),
             use_timestamps: self.use_timestamps,
             files: self.files,
-            trace_batch: None,
             clock: Arc::new(SystemClock::new()),
         })
     }

@@ -7,4 +7,3 @@ pub mod limits;
 pub mod replay;
 pub(crate) mod state_file;
 pub mod store;
-pub mod traces;

@@ -10,8 +10,8 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
+use twin_otlp::{ExporterOptions, SpanExporterHandle};
 use twin_sim::replay::{Replay, ReplayError};
-use twin_sim::traces::{exporter, trace_batch};
 
 use crate::cli::{Cli, Command, DeadLettersCommand, ReplayArgs};
 use crate::interrupt::InterruptListener;
@@ -113,12 +113,14 @@ fn run(args: ReplayArgs, bar: &ReplayProgressBar) -> anyhow::Result<ReplayOutcom
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let traces = {
         let _on_it = runtime.enter();
-        exporter(args.trace_ratio)?
+        SpanExporterHandle::start(ExporterOptions {
+            service: "twin-sim",
+            endpoint: None,
+            sample_ratio: args.trace_ratio,
+        })?
     };
-    bar.log(traces.as_ref());
-    let mut options = args.options()?;
-    options.trace_batch = traces.is_some().then(trace_batch);
-    let replay = Replay::prepare(options)?;
+    bar.log();
+    let replay = Replay::prepare(args.options()?)?;
     for note in replay.left_out() {
         eprintln!("twin-sim: {note}");
     }

@@ -56,7 +56,6 @@ async fn live(args: &StoreGatewayArgs, stop: CancellationToken) -> anyhow::Resul
         outbox_bytes_max: OUTBOX_BYTES_MAX_DEFAULT,
         on_lan: floor.lan,
         seed: args.place as u64,
-        trace_batch: None,
         clock: Arc::new(SystemClock::new()),
     })?;
     let mut ticks = tokio::time::interval(SAID_EVERY);

@@ -10,10 +10,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 use twin_core::clock::{Clock, SystemClock};
-use twin_otlp::SpanExporterHandle;
 use twin_sim::limits::{REPORT_CHANGES_EVERY, REPORT_EVERY};
 use twin_sim::replay::{Progress, Standing};
-use twin_sim::traces::layer;
 
 const TEMPLATE: &str = "{bar:32.cyan/dim} {human_pos}/{human_len} rows  {per_sec:>12}  {elapsed}  {wide_msg:.dim}";
 
@@ -48,8 +46,8 @@ impl ReplayProgressBar {
         Self { line: bar, clock: SystemClock::new(), told: std::sync::Arc::default() }
     }
 
-    /// Sends logs to standard error, above the bar, and spans to where they are exported.
-    pub(crate) fn log(&self, traces: Option<&SpanExporterHandle>) {
+    /// Sends logs to standard error, above the bar.
+    pub(crate) fn log(&self) {
         // What the bar says need not be said twice.
         let usual = if self.line.is_hidden() { "warn,twin_sim=info" } else { "error" };
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(usual));
@@ -58,7 +56,7 @@ impl ReplayProgressBar {
             .with_ansi(false)
             .with_writer(self.clone())
             .with_filter(filter);
-        tracing_subscriber::registry().with(traces.map(|traces| layer(traces.tracer()))).with(lines).init();
+        tracing_subscriber::registry().with(lines).init();
     }
 
     pub(crate) fn start(&self, rows: u64) {

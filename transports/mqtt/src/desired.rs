@@ -12,6 +12,7 @@ use twin_core::grain::ReplyHandle;
 use twin_core::numbers::Version;
 use twin_core::op::Op;
 use twin_core::recovery::short_version;
+use twin_core::trace::delivery;
 use twin_core::value::Value;
 use twin_transports::server::SessionBackend;
 
@@ -135,6 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         if self.first_skipped_patch.is_some_and(|skipped| skipped <= version) {
             return Ok(());
         }
+        delivery::confirmed(&self.login.device, version);
         let updated = self.stored.after_delivery(self.login.dialect, self.delivered, version);
         let is_behind = updated != self.stored;
         if is_behind && self.login.dialect == TopicDialect::Plain {

@@ -5,6 +5,7 @@ use mqtt_proto::{Pid, QoS};
 use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::alarm::Alarm;
 use twin_core::command::{StateBody, TwinCommand};
+use twin_core::ids::GatewayId;
 use twin_core::json::{compact_len, parse};
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{CallNo, Version};
@@ -13,6 +14,7 @@ use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::rules::check_ops;
 use twin_core::section::SectionKind;
+use twin_core::trace::{Span, SpanKind};
 use twin_core::value::Value;
 use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::server::SessionBackend;
@@ -25,6 +27,14 @@ use crate::{azure, plain};
 
 /// The status that a caller gets if the device's response to a method call is refused.
 const ANSWER_REFUSED: i32 = 500;
+
+/// Starts the span of a PUBLISH, if it is sampled. The topic is left out, since it may carry the device's values.
+pub(crate) fn publish_span(gateway: &GatewayId) -> Span {
+    let span = Span::start("mqtt publish", SpanKind::Consumer, None);
+    span.set("messaging.system", "mqtt");
+    span.set_gateway(gateway);
+    span
+}
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     pub(crate) async fn publish(&mut self, publish: PublishPacket) -> Result<(), DisconnectReason> {

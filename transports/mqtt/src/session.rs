@@ -4,6 +4,7 @@
 //! version, so a device that was offline gets the changes that it missed. The twin also stores the subscriptions, which
 //! therefore outlive the connection and the node (`listening.rs`).
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use mqtt_proto::{Pid, QoS, QosPid};
@@ -25,6 +26,7 @@ use crate::limits::FILTERS_MAX;
 use crate::listening::{StoredSubscriptions, Subscriptions};
 use crate::login::{DeviceLogin, TopicDialect};
 use crate::packet::{ClientPacket, RetainPolicy, SessionState, SubscriptionRequest};
+use crate::publish::publish_span;
 use crate::unconfirmed::UnackedPublishes;
 use crate::wire::PacketStream;
 use crate::{azure, plain};
@@ -166,7 +168,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     async fn handle(&mut self, packet: ClientPacket) -> Result<(), DisconnectReason> {
         match packet {
-            ClientPacket::Publish(publish) => self.publish(publish).await,
+            ClientPacket::Publish(publish) => {
+                publish_span(&self.commands.sender.gateway).instrument(pin!(self.publish(publish))).await
+            }
             ClientPacket::Puback(packet) => self.confirmed(packet).await,
             ClientPacket::Subscribe { packet, filters } => self.subscribe(packet, filters).await,
             ClientPacket::Unsubscribe { packet, filters } => {

@@ -7,9 +7,10 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector as _};
 use opentelemetry_sdk::runtime::Tokio;
 use opentelemetry_sdk::trace::span_processor_with_async_runtime::BatchSpanProcessor;
-use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 
 use crate::client::OtlpHttpClient;
+use crate::tracer::OtlpTracer;
 use crate::variables::{is_off, variable};
 
 /// Share of the traces begun here that are kept, unless configured.
@@ -50,7 +51,7 @@ pub struct SpanExporterHandle {
 }
 
 impl SpanExporterHandle {
-    /// `None`: no collector is named. To be called on a tokio runtime.
+    /// Installs the process's tracer; `None` if no collector is set. Must be called on a tokio runtime.
     pub fn start(options: ExporterOptions<'_>) -> Result<Option<Self>, OtlpError> {
         let Some(endpoint) = endpoint(options.endpoint) else { return Ok(None) };
         let exporter = SpanExporter::builder()
@@ -65,12 +66,10 @@ impl SpanExporterHandle {
         if let Some(sampler) = sampler(options.sample_ratio)? {
             provider = provider.with_sampler(sampler);
         }
-        Ok(Some(Self { provider: provider.build() }))
-    }
 
-    /// Takes spans.
-    pub fn tracer(&self) -> SdkTracer {
-        self.provider.tracer("twinmesh")
+        let provider = provider.build();
+        twin_core::trace::install(Box::new(OtlpTracer::new(provider.tracer("twinmesh"))));
+        Ok(Some(Self { provider }))
     }
 
     /// Sends the spans that are still here. Waits a few seconds at most.

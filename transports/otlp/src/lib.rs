@@ -1,4 +1,4 @@
-//! Exports spans to an OpenTelemetry collector over HTTP or HTTPS.
+//! Exports the spans of [`twin_core::trace`] to an OpenTelemetry collector over HTTP or HTTPS.
 //!
 //! The standard `OTEL_` environment variables configure the exporter. An empty variable counts as unset, and
 //! command-line options take precedence. An unreachable collector blocks nothing: the failure is logged once, and so is
@@ -7,6 +7,8 @@
 mod client;
 mod exporter;
 mod limits;
+mod tracer;
 mod variables;
 
 pub use exporter::{ExporterOptions, OtlpError, SpanExporterHandle};
+pub use tracer::set_process_attributes;

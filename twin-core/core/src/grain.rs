@@ -34,7 +34,7 @@ pub use hook::{HookEffects, HookState, TurnHook};
 pub use memory::{GrainMemory, MemoryCharge};
 pub use owner::{CommitTicket, OwningCell, TwinCommit};
 pub use queued_command::QueuedCommand;
-pub use reply::{AnswerReceiver, ReplyHandle};
+pub use reply::{AnswerReceiver, ReplyHandle, WAIT_FOR_GRAIN};
 pub use state::{Grain, GrainGuard};
 pub use transaction::{TransactionOutcome, TransactionRefusal, TransactionResult, transact};
 pub use turns::{LOCKED_GRAINS_MAX, LockedCommands, TurnBatch};

@@ -46,6 +46,7 @@ pub mod rules;
 pub mod section;
 pub mod site;
 pub mod time_text;
+pub mod trace;
 pub mod twin;
 pub mod used_keys;
 pub mod value;

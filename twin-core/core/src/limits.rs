@@ -170,3 +170,11 @@ pub const JOB_ID_BYTES_MAX: usize = 64;
 pub const GROUP_CREDENTIALS_MAX: usize = 8;
 /// Most sites that one group credential may name: twice as many as a large retail chain has stores.
 pub const GROUP_CREDENTIAL_SITES_MAX: usize = 1000;
+
+/// Spans of one request in one process, from which no further command of the request is traced. That is some 20
+/// commands of a batch, or a whole transaction.
+pub const REQUEST_SPANS_SOFT_MAX: usize = 2 * TRANSACTION_TWINS_MAX;
+/// Most spans of one request in one process. Leaves room for the later steps of the commands that are traced.
+pub const REQUEST_SPANS_MAX: usize = 4 * REQUEST_SPANS_SOFT_MAX;
+/// Most spans that wait for the items of one queue, such as an outbox. Small, since the table is searched linearly.
+pub const PENDING_SPANS_MAX: usize = 128;

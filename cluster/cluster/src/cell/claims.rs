@@ -214,8 +214,9 @@ impl CellHandle {
         submitted
     }
 
-    fn wait_for_claim(&self, twin: &TwinId, submitted: SubmittedCommand) {
+    fn wait_for_claim(&self, twin: &TwinId, mut submitted: SubmittedCommand) {
         let Some(site) = creation_site(&submitted.command) else { return self.submit_to_grain(twin, submitted) };
+        submitted.reply = submitted.reply.traced_under(&self.store.current_span());
         if self.waiting_for_claims.wait(twin, site, submitted) {
             let this = self.clone();
             let lead = self.lead_epoch();

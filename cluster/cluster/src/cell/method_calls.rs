@@ -11,6 +11,7 @@ use twin_core::numbers::CallNo;
 use twin_core::once::{CallAnswer, IdempotentChange};
 use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
+use twin_core::trace::{Span, SpanKind};
 use twin_core::used_keys::KeyedChange;
 use twin_transports::frames::device::{Call, CallOutcome};
 
@@ -116,10 +117,10 @@ impl CellHandle {
                 let outcome = place.outcome();
                 let this = self.clone();
                 let twin = twin.clone();
-                self.node.tasks.spawn(async move {
+                self.node.tasks.spawn(Span::current().instrument(Box::pin(async move {
                     let ended = this.run_keyed_call(&twin, call, once).await;
                     place.complete(ended);
-                });
+                })));
                 (outcome, false)
             }
         };
@@ -172,7 +173,10 @@ impl CellHandle {
             call: number,
             end: Some(MethodCallOutcome::NotDone),
         };
+        let span = Span::current().child("method call", SpanKind::Client);
+        span.set_gateway(&gateway);
         let answer = self.deliver(twin, call, number, gateway, &mut closing).await;
+        span.finish(&answer);
         (answer, closing)
     }
 

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 
 use super::context::FeatureContext;
 use super::definition::Feature;
@@ -79,7 +80,7 @@ pub(super) async fn answer_to_completion<F: Feature>(
     cell: FeatureContext,
     request: F::Request,
 ) -> Result<F::Response, Refusal> {
-    let answered = cell.spawn(cell.feature::<F>().answer(request));
+    let answered = cell.spawn(Span::current().instrument(cell.feature::<F>().answer(request)));
     answered.await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))
 }
 

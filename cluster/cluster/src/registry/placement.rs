@@ -89,8 +89,7 @@ impl RegistryHandle {
 
     /// The name of a cell.
     pub fn name_of_cell(&self, cell: CellId) -> Result<String, Refusal> {
-        let row = self.node.registry.cells()?.into_iter().find(|row| row.cell == cell);
-        Ok(row.map(|row| row.name).filter(|name| !name.is_empty()).unwrap_or_else(|| FIRST_CELL_NAME.to_owned()))
+        self.node.registry.name_of_cell(cell)
     }
 
     /// The site's cell according to the local registry; `None` if the site is unknown.

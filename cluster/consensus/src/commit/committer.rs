@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use twin_backoff::Backoff;
 use twin_core::event::TwinEvent;
 use twin_core::grain::CommitTicket;
+use twin_core::trace::{Span, SpanKind};
 use twin_storage::consensus::{CommittedLeaderId, Raft, TypeConfig};
 use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, LogBudget, RowChange, StorageBudgets};
 
@@ -81,6 +82,8 @@ struct InFlightEntry {
     /// The entry's commits. A commit without a `CommitCallback` has already been answered; see [`super::stall`].
     commits: Vec<(Vec<TwinEvent>, Option<CommitCallback>)>,
     confirms: Vec<CommitCallback>,
+    /// Enabled if any of the commits is traced.
+    span: Span,
 }
 
 type ProposalResult = openraft::raft::ClientWriteResult<TypeConfig>;
@@ -403,6 +406,10 @@ impl<H: LeadershipHooks> Committer<H> {
         self.counters.entries.fetch_add(1, Ordering::Relaxed);
         self.counters.entry_changes.fetch_add(rows.len() as u64, Ordering::Relaxed);
         self.counters.entry_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let served = commits.iter().flat_map(|(_, done)| done).flat_map(CommitCallback::spans);
+        let span = Span::shared("raft entry", SpanKind::Internal, served);
+        span.set_number("twinmesh.entry.rows", rows.len());
+        span.set_number("twinmesh.entry.bytes", bytes);
         let link: ChainLink = chain.next_link();
         self.last = *chain;
         // The planted bug affects only entries with twin rows: a node that loses directory rows would not even start.
@@ -423,7 +430,7 @@ impl<H: LeadershipHooks> Committer<H> {
         let now = tokio::time::Instant::now();
         let deadline = now + COMMIT_DEADLINE;
         let check_at = now + DISK_FULL_ANSWER_AFTER;
-        in_flight.push_back(InFlightEntry { outcome, deadline, check_at, newest, commits, confirms });
+        in_flight.push_back(InFlightEntry { outcome, deadline, check_at, newest, commits, confirms, span });
         self.counters.entries_in_flight.store(in_flight.len() as u64, Ordering::Relaxed);
         Ok(bytes)
     }
@@ -471,6 +478,7 @@ impl<H: LeadershipHooks> Committer<H> {
 
     /// Answers the callers of an applied entry, in order.
     fn complete(&self, entry: InFlightEntry) {
+        drop(entry.span);
         // Update before responding, so that a caller's next read sees its commit as applied.
         self.handle.applied.store(entry.newest.0, Ordering::Release);
         for (events, done) in entry.commits {

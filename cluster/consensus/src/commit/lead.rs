@@ -72,7 +72,7 @@ pub struct LeaderHandle {
 impl LeaderHandle {
     /// Submits a change. Once it is applied, its events go to the [`LeadershipHooks`], and then `done` is called.
     pub fn commit(&self, rows: Vec<RowChange>, events: Vec<TwinEvent>, done: CommitCallback) -> CommitTicket {
-        self.committer.commit(self.epoch, rows, events, done)
+        self.committer.commit(self.epoch, rows, events, done.traced("commit"))
     }
 
     /// Whether this commit and all earlier ones are applied. The result is meaningless once the epoch has ended.
@@ -127,12 +127,12 @@ impl LeaderHandle {
     /// Calls `done` once this node is confirmed to be the current leader. For responses that depend only on applied
     /// state.
     pub fn prove(&self, done: CommitCallback) {
-        self.committer.reads.prove(self.epoch, done);
+        self.committer.reads.prove(self.epoch, done.traced("confirm read"));
     }
 
     /// Calls `done` once all earlier changes are applied and this node is confirmed to still be the leader.
     pub fn confirm(&self, done: CommitCallback) {
-        self.committer.confirm(self.epoch, done);
+        self.committer.confirm(self.epoch, done.traced("confirm read"));
     }
 
     /// Resolves once all earlier changes are applied and this node is confirmed to still be the leader.

@@ -14,6 +14,7 @@ use twin_core::command::CommandAnswer;
 use twin_core::grain::{ReplyHandle, TurnHook as _};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 use twin_transports::server::SubmittedMessage;
 
 use crate::behaviours::{courier, kept_calls, worker};
@@ -110,9 +111,20 @@ impl Leader {
 
     /// Sends requests to twins as one batch, and waits for all answers.
     pub(crate) async fn ask_twins(&self, requests: Vec<(TwinId, TwinRequest)>) -> Vec<Result<CommandAnswer, Refusal>> {
+        self.ask_twins_traced(requests, Vec::new()).await
+    }
+
+    /// Like [`Self::ask_twins`]. `waiting` has the span of each request's wait for its grain.
+    pub(crate) async fn ask_twins_traced(
+        &self,
+        requests: Vec<(TwinId, TwinRequest)>,
+        waiting: Vec<Span>,
+    ) -> Vec<Result<CommandAnswer, Refusal>> {
+        let mut waiting = waiting.into_iter();
         let submission = |(twin, request): (TwinId, TwinRequest)| {
             let (sender, answer) = tokio::sync::oneshot::channel();
-            let reply = ReplyHandle::once(move |answer| drop(sender.send(answer)));
+            let reply =
+                ReplyHandle::once(move |answer| drop(sender.send(answer))).traced(waiting.next().unwrap_or_default());
             (SubmittedMessage { twin, command: request.command(), bytes: 0, reply }, answer)
         };
         let (batch, answers): (Vec<_>, Vec<_>) = requests.into_iter().map(submission).unzip();

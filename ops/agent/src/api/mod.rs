@@ -12,6 +12,7 @@ mod handhelds;
 mod problem;
 mod routes;
 mod server;
+mod span;
 mod stream;
 
 pub(crate) use client::{block_token, print_status};

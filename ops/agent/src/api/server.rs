@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -18,9 +19,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use twin_core::ids::GatewayId;
+use twin_core::trace::{GATEWAY, SITE, SpanKind};
 
 use super::problem::{Problem, empty};
 use super::routes::Api;
+use super::span::request_span;
 use crate::agent::Agent;
 use crate::limits::{CONNECTIONS_MAX, STREAMS_MAX, TICK};
 use crate::twin_reader::TwinReader;
@@ -38,6 +42,9 @@ pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
 
 /// Never returns.
 pub(crate) async fn serve(reader: TwinReader, agent: Arc<SetOnce<Arc<Agent>>>, listener: UnixListener) {
+    if let Some(gateway) = GatewayId::of_box_twin(&reader.own_id) {
+        twin_otlp::set_process_attributes([(SITE, gateway.site.to_string()), (GATEWAY, gateway.to_string())]);
+    }
     let api = Arc::new(Api { reader, agent, streams: Arc::new(Semaphore::new(STREAMS_MAX)) });
     let mut connections = JoinSet::new();
     loop {
@@ -64,7 +71,13 @@ async fn serve_connection(api: Arc<Api>, stream: UnixStream) {
     let service = service_fn(move |request| {
         let api = Arc::clone(&api);
         // In a task of its own, so that a report reaches the outbox and the cache together even if the program disconnects.
-        let handled = tokio::spawn(async move { api.handle(request).await.unwrap_or_else(Problem::into_response) });
+        let handled = tokio::spawn(async move {
+            let span = request_span(&request);
+            let response =
+                span.clone().instrument(pin!(api.handle(request))).await.unwrap_or_else(Problem::into_response);
+            span.set_http_status(response.status().as_u16(), SpanKind::Server);
+            response
+        });
         async move {
             let response = handled.await.unwrap_or_else(|_| empty(StatusCode::INTERNAL_SERVER_ERROR));
             if response.size_hint().exact().is_none() {

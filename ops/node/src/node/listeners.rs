@@ -10,7 +10,7 @@ use twin_cluster::CellHandle;
 use twin_cluster::membership::role::NodeRole;
 use twin_mqtt::{MqttServer, MqttStats};
 use twin_rest::audit::{AuditLog, SecurityMonitor};
-use twin_rest::{ClusterRouting, NodeRouting, RestOptions, RestServer, RestTls, SingleNodeRouting, traces};
+use twin_rest::{ClusterRouting, NodeRouting, RestOptions, RestServer, RestTls, SingleNodeRouting};
 use twin_storage::{BackupSource, StorageBudgets, StorageFailure, StorageStats};
 use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions, TransportStats};
 use twin_transports::tls::NodeCertificates;
@@ -85,6 +85,7 @@ impl Listeners {
         nodes: Option<Arc<dyn NodeRouting>>,
     ) -> Result<Self, NodeError> {
         let NodeParts { cluster, certificates, watch, closing, .. } = parts;
+        twin_otlp::set_process_attributes([(twin_core::trace::NODE, cluster.node().this_node().name)]);
         let http_url = socket.url();
         let RestSocket { listener, tls, addr } = socket;
         // If REST over TLS has the gateways' port number, one TCP listener must serve both.
@@ -94,7 +95,6 @@ impl Listeners {
         quic_options.connections_max = options.connections_max();
         quic_options.reset_key = Some(certificates.reset_key());
         quic_options.serves_gateways = cluster.role().is_active();
-        quic_options.on_traceparent = Some(traces::continue_trace);
         let server = GatewayServer::bind(quic_options, Arc::new(cluster.gateway_backend()))?;
         let quic = server.handle();
 

@@ -268,11 +268,16 @@ async fn handshake(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream
     Ok(hello.into_stream(tls.config).await?.into())
 }
 
+/// Marks a connection with TLS.
+pub(crate) struct TlsMarker;
+
 /// A connection that HTTP is served on.
 pub(crate) trait HttpConnection: AsyncRead + AsyncWrite + Unpin + 'static {
     /// Whether a standby forwards requests over this connection. A standby closes its sending side only when its client
     /// has disconnected, so a half-close ends the request in flight.
     const IS_FORWARDED: bool = false;
+    /// Whether the client connects with TLS.
+    const IS_TLS: bool = false;
 
     /// The client's entry among the unauthenticated connections.
     fn tracker(&self) -> AnonymousConnection;
@@ -285,6 +290,8 @@ impl HttpConnection for TrackedStream {
 }
 
 impl HttpConnection for TlsStream<TrackedStream> {
+    const IS_TLS: bool = true;
+
     fn tracker(&self) -> AnonymousConnection {
         self.get_ref().0.tracker()
     }
@@ -308,6 +315,9 @@ pub(crate) fn http<T: HttpConnection>(
         .h1_allow_half_closed(!T::IS_FORWARDED)
         .on_connect_ext(move |connection: &T, extensions| {
             extensions.insert(connection.tracker());
+            if T::IS_TLS {
+                extensions.insert(TlsMarker);
+            }
             if T::IS_FORWARDED {
                 extensions.insert(FromStandbyMarker);
             }

@@ -5,6 +5,8 @@
 
 use std::future::{Ready, ready};
 use std::rc::Rc;
+use twin_cluster::FIRST_CELL;
+use twin_core::trace::{CELL, Span};
 
 use actix_web::dev::{Service, ServiceFactory, ServiceRequest, ServiceResponse, always_ready};
 use actix_web::http::StatusCode;
@@ -129,6 +131,13 @@ async fn answer(
             Err(problem) => return request.into_response(problem.response()),
         }
         leads = &of_its_cell;
+    }
+    let span = Span::current();
+    if span.is_enabled()
+        && !leads.is_for_all_cells
+        && let Ok(name) = rest.cluster.name_of_cell(leads.cell.unwrap_or(FIRST_CELL))
+    {
+        span.set(CELL, name);
     }
     // Forwarding precedes authentication, because the active node checks the token.
     let is_answered_here = |route: &Route| {

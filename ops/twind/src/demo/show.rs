@@ -17,7 +17,6 @@ use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
 use twin_node::telemetry::{self, TelemetryOptions};
 use twin_sim::store::{IdPrefix, Kind, Latencies, Store, StoreOptions, prepare};
-use twin_sim::traces::trace_batch;
 use twin_wires::mailbox::Mailbox;
 
 use super::SITE;
@@ -85,7 +84,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         }
     };
     let outcome = tokio::select! {
-        outcome = show(&args, &workplace, &nodes, (sink_host, mailbox), other_port, telemetry.exports(), &mut stop) => outcome,
+        outcome = show(&args, &workplace, &nodes, (sink_host, mailbox), other_port, &mut stop) => outcome,
         failure = nodes.failed() => Err(failure),
     };
     nodes.shutdown().await;
@@ -99,7 +98,6 @@ async fn show(
     nodes: &DemoNodes,
     (sink_host, mailbox): (String, Mailbox),
     other_port: bool,
-    traced: bool,
     stop: &mut DemoStopSignals,
 ) -> anyhow::Result<()> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -163,7 +161,6 @@ async fn show(
         on_lan: true,
         outbox_bytes_max: OUTBOX_BYTES_MAX,
         seed: args.seed,
-        trace_batch: traced.then(trace_batch),
         clock: Arc::clone(&clock),
     })?;
     let ramp = args.rate.is_none().then(|| LoadRamp::new(f64::from(args.devices)));

@@ -1,5 +1,6 @@
 //! Test helpers for an agent process that connects to a node and serves one device, `fridge`.
 
+use std::ffi::OsStr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,7 +10,7 @@ use twin_node_harness::Process;
 use twin_node_harness::http::{Request, Response};
 use twin_testkit::blocking::wait_for;
 
-use crate::process::Twind;
+use crate::process::{Twind, without_traces};
 
 /// An agent's process, which is killed when this is dropped.
 pub struct Agent<'a> {
@@ -19,7 +20,13 @@ pub struct Agent<'a> {
 
 impl<'a> Agent<'a> {
     pub fn start(program: &Path, folder: &'a Path, node: &str) -> Self {
+        Self::start_with_env(program, folder, node, &[])
+    }
+
+    pub fn start_with_env(program: &Path, folder: &'a Path, node: &str, variables: &[(&str, &OsStr)]) -> Self {
         let mut command = Command::new(program);
+        without_traces(&mut command);
+        command.envs(variables.iter().copied());
         command.args(["--credentials", "box.json", "--state-dir", "state", "--content-listen", "", "--nodes", node]);
         let mut process = Process::start(command.current_dir(folder).stderr(Stdio::null()));
         let ready = process.line();
@@ -29,9 +36,18 @@ impl<'a> Agent<'a> {
 
     /// Sends a request to the local API, and returns the whole response, which must be a success.
     pub fn ask(&self, request: &str, body: &str) -> Response {
+        self.send(&Request::http_1_0(request).body(body))
+    }
+
+    /// Like [`Self::ask`], for a request with headers.
+    pub fn send(&self, request: &Request) -> Response {
         let stream = UnixStream::connect(self.folder.join("state/agent.sock")).unwrap();
-        let response = Request::http_1_0(request).body(body).send(stream).unwrap();
-        assert!((200..300).contains(&response.status), "{request}: {response:?}");
+        let response = request.send(stream).unwrap();
+        assert!(
+            (200..300).contains(&response.status),
+            "{}: {response:?}",
+            String::from_utf8_lossy(&request.to_bytes())
+        );
         response
     }
 

@@ -62,6 +62,7 @@ mod simulator;
 mod spans;
 mod stall;
 mod tcp_proxy;
+mod trace_contents;
 mod traces;
 mod unit;
 mod unit_runner;

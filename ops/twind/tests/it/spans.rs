@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+// OTLP's numbers of the kinds of spans.
+pub const SERVER: u8 = 2;
+pub const CLIENT: u8 = 3;
+pub const PRODUCER: u8 = 4;
+pub const CONSUMER: u8 = 5;
+
 /// The fields of a span that tests check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
@@ -10,23 +16,30 @@ pub struct Span {
     pub id: Vec<u8>,
     pub parent: Vec<u8>,
     pub name: String,
-    /// The span's attributes that have string values.
+    pub kind: u8,
+    /// The ids of the linked spans.
+    pub links: Vec<Vec<u8>>,
+    /// The span's attributes, with integers in decimal.
     pub attributes: BTreeMap<String, String>,
     /// The start time, in nanoseconds since the Unix epoch.
     pub begun_ns: u64,
     pub ended_ns: u64,
 }
 
-/// The length-delimited and 64-bit fields of a message, with their field numbers. Other wire types are skipped.
+impl Span {
+    /// Panics if the span lacks the attribute.
+    pub fn attribute(&self, key: &str) -> &str {
+        self.attributes.get(key).unwrap_or_else(|| panic!("no {key} in {self:?}"))
+    }
+}
+
+/// The fields of a message, with their field numbers.
 fn fields(mut message: &[u8]) -> Vec<(u64, &[u8])> {
     let mut fields = Vec::new();
     while !message.is_empty() {
         let key = varint(&mut message);
         let length = match key & 7 {
-            0 => {
-                varint(&mut message);
-                continue;
-            }
+            0 => 1 + message.iter().take_while(|byte| *byte & 0x80 != 0).count(),
             1 => 8,
             2 => varint(&mut message) as usize,
             5 => 4,
@@ -34,9 +47,7 @@ fn fields(mut message: &[u8]) -> Vec<(u64, &[u8])> {
         };
         let (field, rest) = message.split_at(length);
         message = rest;
-        if matches!(key & 7, 1 | 2) {
-            fields.push((key >> 3, field));
-        }
+        fields.push((key >> 3, field));
     }
     fields
 }
@@ -62,11 +73,12 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The string-valued attributes in the field `number` of a message.
+/// The string and integer attributes in the field `number` of a message.
 fn attributes(message: &[u8], number: u64) -> BTreeMap<String, String> {
     let pair = |attribute: &[u8]| {
         let value = all(attribute, 2).next()?;
-        Some((text(all(attribute, 1).next()?), text(all(value, 1).next()?)))
+        let integer = || all(value, 3).next().map(|mut bytes| varint(&mut bytes).to_string());
+        Some((text(all(attribute, 1).next()?), all(value, 1).next().map(text).or_else(integer)?))
     };
     all(message, number).filter_map(pair).collect()
 }
@@ -87,6 +99,8 @@ pub fn spans(request: &[u8]) -> Vec<Span> {
                 id: first(2).to_vec(),
                 parent: first(4).to_vec(),
                 name: text(first(5)),
+                kind: first(6)[0],
+                links: all(span, 13).flat_map(|link| all(link, 2)).map(<[u8]>::to_vec).collect(),
                 attributes: attributes(span, 9),
                 begun_ns: fixed(7),
                 ended_ns: fixed(8),

@@ -31,7 +31,6 @@ fn request_continues_callers_trace_and_shutdown_exports_it() {
     assert!(holds(b"/api/v1/twins/{id}"), "the route of the span");
 }
 
-/// By default, a read without `traceparent` gets a span only if traces are exported, since nothing else would use it.
 #[test]
 fn read_without_traceparent_gets_a_span_when_traces_are_exported() {
     let Collector { url, exports, .. } = Collector::start();
@@ -70,17 +69,17 @@ fn one_trace_covers_gateway_batch_grain_and_commit() {
     let all: Vec<Span> = exports.try_iter().flat_map(|export| spans(&export)).collect();
     let commit = named(&all, "commit")[0];
     let trace: Vec<Span> = all.iter().filter(|span| span.trace == commit.trace).cloned().collect();
-    let grain = named(&trace, "grain").into_iter().find(|span| span.id == commit.parent).expect("the commit's grain");
-    let batch = named(&trace, "batch").into_iter().find(|span| span.id == grain.parent).expect("the grain's batch");
+    let batch = named(&trace, "batch").into_iter().find(|span| span.id == commit.parent).expect("the commit's batch");
+    let turn = named(&trace, "turn").into_iter().find(|span| span.parent == batch.id).expect("the batch's turn");
     let send = named(&trace, "send").into_iter().find(|span| span.id == batch.parent).expect("the batch's gateway");
     assert!(send.parent.is_empty(), "the trace begins at the gateway: {send:?}");
     assert_eq!(
         (send.service.as_str(), batch.service.as_str(), commit.service.as_str()),
         ("twin-sim", "twind", "twind")
     );
-    assert_eq!(batch.attributes.get("gateway").map(String::as_str), Some("store-1/gw-1"), "{batch:?}");
+    assert_eq!(batch.attributes.get("twinmesh.gateway").map(String::as_str), Some("store-1/gw-1"), "{batch:?}");
     // Spans start in call order. Those that wait for the commit end after it.
-    let begun = [send, batch, grain, commit].map(|span| span.begun_ns);
+    let begun = [send, batch, turn, commit].map(|span| span.begun_ns);
     assert!(begun.is_sorted(), "{begun:?}");
     assert!(commit.ended_ns > commit.begun_ns, "{commit:?}");
     for waits in [batch, send] {

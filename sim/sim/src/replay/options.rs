@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use twin_core::clock::Clock;
 use twin_core::ids::SiteId;
-use twin_gateway::{Credentials, Lan, TraceBatch};
+use twin_gateway::{Credentials, Lan};
 use twin_table_file::DecimalSeparator;
 
 use super::rate::Rate;
@@ -33,8 +33,6 @@ pub struct ReplayOptions {
     pub use_timestamps: bool,
     /// The recordings.
     pub files: Vec<PathBuf>,
-    /// Traces batches; see [`crate::traces`].
-    pub trace_batch: Option<TraceBatch>,
     /// Time.
     pub clock: Arc<dyn Clock>,
 }

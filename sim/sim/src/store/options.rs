@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use twin_core::clock::Clock;
-use twin_gateway::{Credentials, TraceBatch};
+use twin_gateway::Credentials;
 
 use super::layout::IdPrefix;
 
@@ -34,8 +34,6 @@ pub struct StoreOptions {
     pub on_lan: bool,
     /// All chance in the devices comes from it.
     pub seed: u64,
-    /// Traces batches; see [`crate::traces`].
-    pub trace_batch: Option<TraceBatch>,
     /// Time.
     pub clock: Arc<dyn Clock>,
 }

@@ -72,7 +72,6 @@ impl Store {
             gateway_options.agent = format!("twin-sim/{}", env!("CARGO_PKG_VERSION"));
             gateway_options.outbox_bytes_max = options.outbox_bytes_max;
             gateway_options.lan = options.on_lan.then(|| Lan::new("127.0.0.1:0"));
-            gateway_options.trace_batch.clone_from(&options.trace_batch);
             gateway_options.clock = Arc::clone(&options.clock);
             let mut content_options = ContentOptions::new(&gateway_options);
             content_options.listen = options.on_lan.then(|| (std::net::Ipv4Addr::LOCALHOST, 0).into());

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 use twin_transports::frames::feature::{FeatureRequest, FeatureResponse};
 use twin_transports::limits::FEATURE_REQUEST_BYTES_MAX;
 
@@ -66,7 +67,8 @@ impl FeatureRequests {
         let (sender, receiver) = oneshot::channel();
         self.last += 1;
         self.waiting.insert(self.last, sender);
-        self.unsent.push(FeatureRequest { request: self.last, feature: feature.to_owned(), body });
+        let trace = Span::current().context().map(|context| context.to_string());
+        self.unsent.push(FeatureRequest { request: self.last, feature: feature.to_owned(), body, trace });
         Ok(receiver)
     }
 }

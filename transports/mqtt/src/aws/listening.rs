@@ -4,6 +4,7 @@ use mqtt_proto::{Pid, QoS};
 use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
+use twin_core::trace::delivery;
 use twin_core::view::TwinView;
 use twin_transports::server::SessionBackend;
 
@@ -201,6 +202,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         {
             self.send(id, &subtopic, &body).await?;
         }
+        // AWS clients do not confirm the receipt of a shadow's delta.
+        delivery::confirmed(id, view.desired_version().unwrap_or_default());
         Ok(())
     }
 }

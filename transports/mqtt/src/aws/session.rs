@@ -1,6 +1,7 @@
 //! An AWS client's session: one task that reads and handles one packet at a time, and sends notifications in between.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use mqtt_proto::QosPid;
@@ -27,6 +28,7 @@ use crate::ended::DisconnectReason;
 use crate::link::DeviceMailbox;
 use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};
 use crate::packet::ClientPacket;
+use crate::publish::publish_span;
 use crate::serve::MqttServerState;
 use crate::site::SiteGateway;
 use crate::wire::PacketStream;
@@ -165,7 +167,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     async fn handle(&mut self, packet: ClientPacket) -> Result<(), DisconnectReason> {
         match packet {
-            ClientPacket::Publish(publish) => self.publish(publish).await,
+            ClientPacket::Publish(publish) => {
+                publish_span(self.site.gateway()).instrument(pin!(self.publish(publish))).await
+            }
             ClientPacket::Puback(packet) => {
                 self.acknowledged(packet);
                 Ok(())

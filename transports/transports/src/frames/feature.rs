@@ -14,6 +14,8 @@ record! {
         pub feature: String,
         /// The request, of at most [`crate::limits::FEATURE_REQUEST_BYTES_MAX`].
         pub body: Bytes,
+        /// Trace context of the request, if it is sampled (W3C traceparent).
+        pub trace: Option<String> = None,
     }
 }
 

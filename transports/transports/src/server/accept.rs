@@ -431,7 +431,6 @@ impl<B: SessionBackend> GatewayServer<B> {
             boot,
             grant: open.grant,
             downlink,
-            on_traceparent: self.options.on_traceparent,
             views_waiting: self.views_waiting.clone(),
             attach_quotas: self.attach_quotas.clone(),
             first_credit,

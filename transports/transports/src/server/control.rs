@@ -68,7 +68,8 @@ impl<B: SessionBackend> ServerSession<B> {
                     .note(received.items.into_iter().filter(|(twin, version)| twins.lacks_delivery(twin, *version)));
             }
             Frame::CallResult(result) => self.backend.call_answered(&self.gateway, result),
-            Frame::FeatureRequest(FeatureRequest { request, feature, body }) => {
+            Frame::FeatureRequest(FeatureRequest { request, feature, body, trace }) => {
+                let _current = self.start_span("gateway request", trace.as_deref()).enter();
                 let out = self.downlink.out.clone();
                 let reply = move |result: Result<Bytes, Refusal>| {
                     out.send(FeatureResponse { request, result: result.map_err(clipped) }, permit);

@@ -14,6 +14,7 @@ use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
+use twin_core::trace::delivery;
 
 use super::backend::{SessionBackend, SubmittedMessage};
 use super::collector::{AnswerCollector, AnswerSink};
@@ -49,6 +50,7 @@ impl UnrecordedDeliveries {
     pub(super) fn note(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
         let mut notes = self.notes.lock();
         for (twin, version) in items {
+            delivery::confirmed(&twin, version);
             if notes.fresh.len() + notes.due.len() >= NOTES_MAX && !notes.fresh.contains_key(&twin) {
                 continue;
             }

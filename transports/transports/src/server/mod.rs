@@ -47,6 +47,6 @@ pub use backend::{
 pub use distrust::DistrustingAddresses;
 pub use first_packets::InitialPacketLimiter;
 pub(crate) use guarded_socket::GuardedSocket;
-pub use options::{OnTraceparent, ServerOptions};
+pub use options::ServerOptions;
 pub use stats::{Counter, Gauge, TransportStats};
 pub use tcp::{GatewayTcpConnection, is_for_gateways};

@@ -8,9 +8,6 @@ use crate::entropy::{Entropy, SystemEntropy};
 use crate::limits::{CONNECTIONS_MAX, HANDSHAKE_TIMEOUT, HEARTBEAT_INTERVAL, UNAUTHENTICATED_MAX};
 use crate::reset::ResetKey;
 
-/// Called with the span of a sampled batch and the `traceparent` that the gateway sent, so that the node can link the two.
-pub type OnTraceparent = fn(&tracing::Span, &str);
-
 /// Options of a [`GatewayServer`](super::GatewayServer).
 #[derive(Clone)]
 pub struct ServerOptions {
@@ -37,8 +34,6 @@ pub struct ServerOptions {
     /// Whether the server serves gateways from the start. Otherwise it waits for
     /// [`ServerHandle::serve_gateways`](super::ServerHandle::serve_gateways).
     pub serves_gateways: bool,
-    /// Links sampled batches to the node's tracing.
-    pub on_traceparent: Option<OnTraceparent>,
 }
 
 impl ServerOptions {
@@ -55,7 +50,6 @@ impl ServerOptions {
             handshake_timeout: HANDSHAKE_TIMEOUT,
             heartbeat_interval: HEARTBEAT_INTERVAL,
             serves_gateways: true,
-            on_traceparent: None,
         }
     }
 }

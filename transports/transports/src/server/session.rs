@@ -8,12 +8,12 @@ use tracing::{Instrument as _, Span};
 use twin_core::command::MessageSender;
 use twin_core::ids::GatewayId;
 use twin_core::numbers::{Boot, OutboxId, Stay};
+use twin_core::trace::{self, SpanKind};
 
 use super::backend::{SessionBackend, SessionGrant};
 use super::background::pace_attaches;
 use super::control::read_control;
 use super::downlink::{SessionDownlink, fetch_desired};
-use super::options::OnTraceparent;
 use super::outgoing::{OutgoingFrame, write_outgoing};
 use super::proxied::RelayedLinkAcceptor;
 use super::readings::{QueuedViewBytes, readings};
@@ -33,7 +33,6 @@ pub(super) struct ServerSession<B: SessionBackend> {
     pub(super) boot: Boot,
     pub(super) grant: SessionGrant,
     pub(super) downlink: Arc<SessionDownlink>,
-    pub(super) on_traceparent: Option<OnTraceparent>,
     pub(super) views_waiting: Arc<QueuedViewBytes>,
     /// A permit for each idle device that any session of the node may attach now.
     pub(super) attach_quotas: Arc<Semaphore>,
@@ -51,20 +50,11 @@ impl<B: SessionBackend> ServerSession<B> {
         MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
     }
 
-    /// Creates a span for a sampled batch. Other batches get none, and cost nothing.
-    pub(super) fn batch_span(
-        &self,
-        class: StreamClass,
-        batch: u64,
-        messages: usize,
-        traceparent: Option<&str>,
-    ) -> Option<Span> {
-        let traceparent = traceparent?;
-        let span = tracing::info_span!("batch", gateway = %self.gateway, ?class, batch, messages, traceparent);
-        if let Some(on_traceparent) = self.on_traceparent {
-            on_traceparent(&span, traceparent);
-        }
-        Some(span)
+    /// Starts the span of a batch or another request from the gateway, if it is sampled.
+    pub(super) fn start_span(&self, name: &'static str, traceparent: Option<&str>) -> trace::Span {
+        let span = trace::Span::start(name, SpanKind::Server, traceparent);
+        span.set_gateway(&self.gateway);
+        span
     }
 }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tracing::Span;
 use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 
 use super::backend::{SessionBackend, SubmittedMessage};
 use super::collector::{AnswerCollector, AnswerSink};
@@ -143,7 +143,7 @@ impl UplinkStream {
     ) -> Result<(), SessionRefusal> {
         self.check_number(batch.batch)?;
         let number = batch.batch;
-        let trace = batch.trace.clone();
+        let span = session.start_span("batch", batch.trace.as_deref());
         let messages = self.tables.receive(batch).map_err(bad_index)?;
         if let Some(message) = messages.iter().find(|message| !is_allowed_on(self.class, &message.body)) {
             let class = self.class;
@@ -153,7 +153,6 @@ impl UplinkStream {
                 "message {first} of {twin} is of a type that is not allowed on a {class:?} stream"
             )));
         }
-        let span = session.batch_span(self.class, number, messages.len(), trace.as_deref());
         let applied = messages.iter().enumerate().filter_map(|(index, message)| match &message.body {
             ReceivedBody::Other(StateBody::DesiredApplied(version)) => {
                 Some((index as u32, message.twin.clone(), *version))
@@ -162,7 +161,7 @@ impl UplinkStream {
         });
         let applied = applied.collect();
         let collector = self.collector(session, number, messages.len(), applied, permit, span.clone());
-        let _inside = span.as_ref().map(Span::enter);
+        let _current = span.enter();
         let alarms = self.class == StreamClass::Alarms;
         if alarms {
             session.downlink.stats.alarms.add(messages.len() as u64);
@@ -199,9 +198,9 @@ impl UplinkStream {
         for message in &batch.messages {
             self.tables.twin(message.twin).map_err(bad_index)?;
         }
-        let span = session.batch_span(self.class, batch.batch, batch.messages.len(), batch.trace.as_deref());
+        let span = session.start_span("batch", batch.trace.as_deref());
         let collector = self.collector(session, batch.batch, batch.messages.len(), Vec::new(), permit, span.clone());
-        let _inside = span.as_ref().map(Span::enter);
+        let _current = span.enter();
         let mut submissions = Vec::with_capacity(batch.messages.len());
         for (index, message) in batch.messages.into_iter().enumerate() {
             submissions.push(SubmittedMessage {
@@ -240,10 +239,11 @@ impl UplinkStream {
         messages: usize,
         applied: Vec<AppliedVersion>,
         permit: BatchPermit,
-        span: Option<Span>,
+        span: Span,
     ) -> Arc<AnswerCollector<BatchAnswerSink<B>>> {
         session.downlink.stats.batches.add(1);
         session.downlink.stats.messages.add(messages as u64);
+        span.set_number("messaging.batch.message_count", messages);
         let open = Mutex::new((Vec::new(), Some(permit)));
         AnswerCollector::new(BatchAnswerSink {
             batch,
@@ -297,7 +297,7 @@ struct BatchAnswerSink<B: SessionBackend> {
     credit: Option<Arc<StreamCredit>>,
     session: Arc<ServerSession<B>>,
     /// The batch's span, which ends with the last answer.
-    span: Option<Span>,
+    span: Span,
 }
 
 impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
@@ -314,10 +314,11 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
     }
 
     fn finish(&self) {
-        // Enter the span once more, because its exported end time is its last exit.
-        let _inside = self.span.as_ref().map(Span::enter);
         let (mut refused, permit) = std::mem::take(&mut *self.open.lock());
         refused.sort_by_key(|(index, _)| *index);
+        if let Some((_, refusal)) = refused.first() {
+            self.span.fail(refusal.code());
+        }
         let ServerSession { backend, gateway, downlink, .. } = &*self.session;
         downlink.stats.messages_refused.add(refused.len() as u64);
         let mut not_its_own = refused.iter().filter(|(_, refusal)| is_for_foreign_device(refusal));

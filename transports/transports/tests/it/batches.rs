@@ -200,18 +200,3 @@ async fn an_ack_full_of_long_refusals_still_fits_a_frame() {
     writer.send(batch_of(&mut StateBatcher::new(), 0..256)).await.unwrap();
     assert_eq!(ack(next(&mut reader).await).refused.len(), 256);
 }
-
-#[twin_sim_kernel::test]
-async fn a_sampled_batch_propagates_its_trace_context() {
-    static SEEN: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
-    let server =
-        TestServer::start_with(|options| options.on_traceparent = Some(|_, text| SEEN.lock().push(text.to_owned())));
-    let credentials = server.gateway("store-1", "gw-1");
-    let (gateway, _) = Gateway::open(&server, &credentials).await;
-    let (mut reader, mut writer) = gateway.stream(StreamClass::State).await;
-    let mut batch = batch_of(&mut StateBatcher::new(), 0..1);
-    batch.trace = Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into());
-    writer.send(batch.clone()).await.unwrap();
-    assert_eq!(ack(next(&mut reader).await).batch, 1);
-    assert_eq!(*SEEN.lock(), [batch.trace.unwrap()]);
-}

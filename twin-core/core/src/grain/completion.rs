@@ -1,18 +1,18 @@
 //! Completion handling, once the outcome of a commit or of a read's confirmation is known.
 
 use smallvec::SmallVec;
-use tracing::Span;
 
 use super::reply::ReplyHandle;
 use crate::command::CommandAnswer;
 use crate::refusal::Refusal;
+use crate::trace::{Span, SpanKind};
 
 /// Receives the outcome of a commit, or of a read's confirmation, exactly once. If it is dropped instead, the waiting
 /// callers get a refusal.
 pub struct CommitCompletion<A>(CompletionKind<A>);
 
 enum CompletionKind<A> {
-    Call(Box<dyn FnOnce(Result<(), Refusal>) + Send>),
+    Call(Box<dyn FnOnce(Result<(), Refusal>) + Send>, Span),
     Answer(ReadyAnswers<A>),
 }
 
@@ -25,8 +25,6 @@ pub(super) struct ReadyAnswer {
 /// Computed answers that wait for their commit or confirmation.
 pub(super) struct ReadyAnswers<A> {
     pub(super) answers: SmallVec<[ReadyAnswer; 1]>,
-    /// Tracing spans that stay open until the answers are sent.
-    pub(super) spans: Vec<Span>,
     /// Admission permits, one per command or one for the whole batch. Released just before the answers are sent.
     pub(super) admissions: SmallVec<[A; 1]>,
 }
@@ -34,22 +32,41 @@ pub(super) struct ReadyAnswers<A> {
 impl<A> CommitCompletion<A> {
     /// Creates a completion that calls `callback` with the outcome.
     pub fn call(callback: impl FnOnce(Result<(), Refusal>) + Send + 'static) -> Self {
-        Self(CompletionKind::Call(Box::new(callback)))
+        Self(CompletionKind::Call(Box::new(callback), Span::default()))
     }
 
     pub(super) fn answer(ready: ReadyAnswers<A>) -> Self {
         Self(CompletionKind::Answer(ready))
     }
 
+    /// Traces a callback's wait as a child of the current span. The answers of turns have their own spans.
+    #[must_use]
+    pub fn traced(mut self, name: &'static str) -> Self {
+        if let CompletionKind::Call(_, span) = &mut self.0 {
+            *span = Span::current().child(name, SpanKind::Internal);
+        }
+        self
+    }
+
+    /// The spans of the callers that wait for the outcome.
+    pub fn spans(&self) -> impl Iterator<Item = &Span> {
+        let (of_callback, answers) = match &self.0 {
+            CompletionKind::Call(_, span) => (Some(span), &[][..]),
+            CompletionKind::Answer(ready) => (None, &ready.answers[..]),
+        };
+        of_callback.into_iter().chain(answers.iter().filter_map(|answer| answer.reply.span()))
+    }
+
     /// Delivers the outcome. The waiting callers get their answers, or on failure the refusal.
     pub fn tell(self, result: Result<(), Refusal>) {
         match self.0 {
-            CompletionKind::Call(callback) => callback(result),
-            CompletionKind::Answer(ReadyAnswers { answers, spans, admissions }) => {
-                // Drop these before answering, so that a caller with all its answers finds its permits released, and
-                // its own span ends after the child spans.
+            CompletionKind::Call(callback, span) => {
+                span.finish(&result);
+                callback(result);
+            }
+            CompletionKind::Answer(ReadyAnswers { answers, admissions }) => {
+                // Drop these before answering, so that a caller with all its answers finds its permits released.
                 drop(admissions);
-                drop(spans);
                 for ReadyAnswer { reply, answer } in answers {
                     reply.send(match &result {
                         Ok(()) => answer,

@@ -1,7 +1,5 @@
 //! A command that waits for its turn.
 
-use tracing::Span;
-
 use super::reply::ReplyHandle;
 use crate::command::TwinCommand;
 
@@ -13,7 +11,4 @@ pub struct QueuedCommand<A> {
     pub reply: ReplyHandle,
     /// The command's admission permit, released with the answer.
     pub admission: A,
-    /// Parent of the turn's and the commit's spans, if the command is traced. Otherwise [`Span::none`], which costs
-    /// nothing.
-    pub span: Span,
 }

@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use crate::command::CommandAnswer;
 use crate::refusal::Refusal;
+use crate::trace::{Span, SpanKind};
+
+/// The name of the span from the submission of a command until its turn.
+pub const WAIT_FOR_GRAIN: &str = "wait for grain";
 
 /// A receiver of answers to commands, each under an index. Called from any thread; must not block.
 pub trait AnswerReceiver: Send + Sync + 'static {
@@ -20,6 +24,8 @@ enum ReplyTarget {
     Once(Box<dyn FnOnce(Result<CommandAnswer, Refusal>) + Send>),
     /// An indexed answer of a batch, whose answers are collected in one place.
     Shared(Arc<dyn AnswerReceiver>, u32),
+    /// The reply to a traced command, and the span of the step that the command is in.
+    Traced(Box<(ReplyHandle, Span)>),
 }
 
 impl ReplyHandle {
@@ -33,6 +39,37 @@ impl ReplyHandle {
         Self(Some(ReplyTarget::Shared(answers, index)))
     }
 
+    /// Traces the command as a child of `parent`, unless it is traced already. Its first span is the wait for its
+    /// grain.
+    #[inline]
+    #[must_use]
+    pub fn traced_under(self, parent: &Span) -> Self {
+        if !parent.is_enabled() || self.span().is_some() {
+            return self;
+        }
+        self.traced(parent.child(WAIT_FOR_GRAIN, SpanKind::Internal))
+    }
+
+    /// Traces the command. `waiting` is the span of the wait for its grain.
+    #[must_use]
+    pub fn traced(self, waiting: Span) -> Self {
+        if waiting.is_enabled() { Self(Some(ReplyTarget::Traced(Box::new((self, waiting))))) } else { self }
+    }
+
+    /// The span of a traced command's current step.
+    #[inline]
+    pub(super) fn span(&self) -> Option<&Span> {
+        if let Some(ReplyTarget::Traced(traced)) = &self.0 { Some(&traced.1) } else { None }
+    }
+
+    /// Starts the span of a traced command's next step.
+    #[inline]
+    pub(super) fn begin_step(&mut self, name: &'static str) {
+        if let Some(ReplyTarget::Traced(traced)) = &mut self.0 {
+            traced.1 = traced.1.then(name, SpanKind::Internal);
+        }
+    }
+
     /// Sends the answer.
     pub fn send(mut self, answer: Result<CommandAnswer, Refusal>) {
         self.tell(answer);
@@ -42,6 +79,11 @@ impl ReplyHandle {
         match self.0.take() {
             Some(ReplyTarget::Once(callback)) => callback(answer),
             Some(ReplyTarget::Shared(answers, index)) => answers.answer(index, answer),
+            Some(ReplyTarget::Traced(traced)) => {
+                let (reply, span) = *traced;
+                span.finish(&answer);
+                reply.send(answer);
+            }
             None => {}
         }
     }

@@ -14,6 +14,7 @@ use crate::later_writes::OpenChanges;
 use crate::limits::{GRAIN_OVERHEAD_BYTES, HOOK_STATE_BYTES};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
+use crate::trace::{SITE, Span, TWIN, delivery};
 use crate::twin::{HookedTurn, StepContext, Twin};
 
 /// An active twin, shared by all callers that send it commands. Cheap to clone.
@@ -214,9 +215,32 @@ impl GrainState {
         }
     }
 
-    /// Carries out one command, then packs the twin and updates its memory charge.
-    pub(super) fn turn(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
+    /// Sets the twin's id and site on a span.
+    pub(super) fn describe(&self, span: &Span) {
+        let Some(twin) = &self.twin else { return };
+        span.set(TWIN, twin.id());
+        if let Some(site) = twin.site() {
+            span.set(SITE, site);
+        }
+    }
+
+    /// Carries out one command, then packs the twin and updates its memory charge. `span` is the turn's, if it is
+    /// traced.
+    pub(super) fn turn(
+        &mut self,
+        owner: &impl OwningCell,
+        command: TwinCommand,
+        now: WallTime,
+        span: Option<&Span>,
+    ) -> TurnResult {
+        let _current = span.map(Span::enter);
         let result = self.run(owner, command, now);
+        if let Some(span) = span {
+            // A twin that this turn has created has a site only now.
+            self.describe(span);
+            delivery::written(span, result.change.as_ref().map_or(&[], |change| &change.events));
+        }
+
         let twin_bytes = self.twin.as_mut().map_or(0, Twin::pack);
         let hook_bytes = self.hook_states.iter().flatten().count() * HOOK_STATE_BYTES;
         self.charge.set(GRAIN_OVERHEAD_BYTES + twin_bytes + hook_bytes);

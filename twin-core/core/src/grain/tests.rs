@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tracing::Span;
 
 use super::{
     AnswerReceiver, CommitCompletion, CommitTicket, Grain, OwningCell, QueuedCommand, ReplyHandle, TurnBatch,
@@ -107,7 +106,7 @@ fn turns(owner: &Arc<ManualOwner>) -> TurnBatch<'_, ManualOwner> {
 }
 
 fn take(turns: &mut TurnBatch<'_, ManualOwner>, grain: &Grain, command: TwinCommand, reply: ReplyHandle) {
-    turns.take(grain.try_lock().unwrap(), command, reply, &Span::none());
+    turns.take(grain.try_lock().unwrap(), command, reply);
 }
 
 #[tokio::test]
@@ -165,12 +164,8 @@ async fn queued_commands_run_in_order_and_see_earlier_changes() {
     let owner = Arc::<ManualOwner>::default();
     let (lamp, door) = (grain(&owner, "lamp"), grain(&owner, "door"));
     let (told, mut answered) = answers();
-    let ask = |index, command| QueuedCommand {
-        command,
-        reply: ReplyHandle::shared(told.clone(), index),
-        admission: (),
-        span: Span::none(),
-    };
+    let ask =
+        |index, command| QueuedCommand { command, reply: ReplyHandle::shared(told.clone(), index), admission: () };
     let delete = || TwinCommand::Delete { precondition: Precondition::None };
     let mut batch = turns(&owner);
     take(&mut batch, &door, put(), ReplyHandle::shared(told.clone(), 0));
@@ -210,10 +205,7 @@ async fn a_panicking_turn_breaks_only_its_own_grain() {
 
     // A command that was queued for the broken grain must not run on its state.
     let reply = ReplyHandle::shared(told, 3);
-    turns(&owner).take_all(
-        faulty.lock(),
-        [QueuedCommand { command: TwinCommand::Read, reply, admission: (), span: Span::none() }],
-    );
+    turns(&owner).take_all(faulty.lock(), [QueuedCommand { command: TwinCommand::Read, reply, admission: () }]);
     assert!(matches!(answered.recv().await, Some((3, Err(Refusal::Unavailable { .. })))));
     assert!(faulty.is_broken(), "it stays broken until it is replaced");
 }

@@ -16,6 +16,7 @@ use crate::ids::TwinId;
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::numbers::WallTime;
 use crate::refusal::Refusal;
+use crate::trace::{SITE, Span, SpanKind};
 use crate::twin::Twin;
 
 /// The result of a transaction that took effect.
@@ -90,6 +91,11 @@ impl Draft {
         now: WallTime,
     ) -> TransactionResult {
         let site = guards.first().and_then(|guard| guard.twin()).and_then(Twin::site);
+        let request = Span::current();
+        if let Some(site) = site {
+            request.set(SITE, site);
+        }
+
         let mut answers = Vec::with_capacity(guards.len());
         for (guard, (id, command)) in guards.iter().zip(commands) {
             let refused = |refusal| TransactionRefusal { twin: Some(id.clone()), refusal };
@@ -102,7 +108,9 @@ impl Draft {
                 return Err(refused(Refusal::NotFound { twin }));
             }
             let mut state = guard.copy(owner);
-            let TurnResult { answer, change } = state.turn(owner, command, now);
+            let span = request.child("turn", SpanKind::Internal);
+            let TurnResult { answer, change } = state.turn(owner, command, now, Some(&span));
+            span.finish(&answer);
             let answer = answer.map_err(refused)?;
             if matches!(&answer, CommandAnswer::Once(once) if once.replayed) {
                 return Ok(TransactionOutcome::Replayed);

@@ -4,7 +4,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tracing::Span;
 
 use super::completion::{CommitCompletion, ReadyAnswer, ReadyAnswers};
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
@@ -50,7 +49,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
 
     /// Runs commands whose grains are already locked, in order. All of their twins are prefetched first, so that the
     /// cache misses overlap instead of being paid one after another.
-    pub fn run_locked(&mut self, locked: &mut LockedCommands, admission: &O::Admission, span: &Span) {
+    pub fn run_locked(&mut self, locked: &mut LockedCommands, admission: &O::Admission) {
         if locked.len() > 1 {
             let twins: usize = locked.iter().map(|(guard, ..)| guard.touch()).sum();
             let documents: usize = locked.iter().map(|(guard, ..)| guard.touch_reported()).sum();
@@ -63,20 +62,20 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
             if self.is_empty() {
                 self.hold(admission.clone());
             }
-            self.take(guard, command, reply, span);
+            self.take(guard, command, reply);
         }
     }
 
-    /// Runs a command on the locked grain. If `span` is enabled, the turn and its commit get child spans.
-    pub fn take(&mut self, mut guard: GrainGuard, command: TwinCommand, reply: ReplyHandle, span: &Span) {
-        let has_changed = self.outcomes.turn(&mut guard, command, reply, span);
+    /// Runs a command on the locked grain.
+    pub fn take(&mut self, mut guard: GrainGuard, command: TwinCommand, reply: ReplyHandle) {
+        let has_changed = self.outcomes.turn(&mut guard, command, reply);
         self.push(guard, has_changed);
     }
 
     /// Runs the commands that were queued for one grain, in order.
     pub fn take_all(&mut self, mut guard: GrainGuard, queued: impl IntoIterator<Item = QueuedCommand<O::Admission>>) {
         let mut has_changed = false;
-        for (at, QueuedCommand { command, reply, admission, span }) in queued.into_iter().enumerate() {
+        for (at, QueuedCommand { command, reply, admission }) in queued.into_iter().enumerate() {
             // Submit the earlier turns first: this turn builds on the previous one, or is a large event that needs the
             // space in its entry.
             if (at > 0 || command.is_large_event())
@@ -85,7 +84,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
                 guard.committed_as(ticket);
             }
             self.hold(admission);
-            has_changed = self.outcomes.turn(&mut guard, command, reply, &span);
+            has_changed = self.outcomes.turn(&mut guard, command, reply);
         }
         self.push(guard, has_changed);
     }
@@ -121,7 +120,6 @@ struct TurnOutcomes<'a, O: OwningCell> {
     now: WallTime,
     /// See [`TurnBatch::hold`].
     admissions: SmallVec<[O::Admission; 1]>,
-    spans: Vec<Span>,
     changes: Vec<TwinCommit>,
     /// The sum of `TwinCommit::entry_bytes` over `changes`.
     bytes: usize,
@@ -139,7 +137,6 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
             owner,
             now,
             admissions: SmallVec::new(),
-            spans: Vec::new(),
             changes: Vec::new(),
             bytes: 0,
             changed: SmallVec::new(),
@@ -152,38 +149,29 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
     /// at once instead.
     ///
     /// A step that panics breaks only its own grain; the rest of the batch continues.
-    fn turn(&mut self, guard: &mut GrainState, command: TwinCommand, reply: ReplyHandle, parent: &Span) -> bool {
-        let span = child_of(parent, || match guard.twin() {
-            Some(twin) => tracing::info_span!(parent: parent, "grain", twin = %twin.id()),
-            None => Span::none(),
-        });
-        let inside = span.enter();
-        let turned = catch_unwind(AssertUnwindSafe(|| guard.turn(&**self.owner, command, self.now)));
-        drop(inside);
+    fn turn(&mut self, guard: &mut GrainState, command: TwinCommand, mut reply: ReplyHandle) -> bool {
+        if let Some(waiting) = reply.span() {
+            guard.describe(waiting);
+            reply.begin_step("turn");
+        }
+        let turned = catch_unwind(AssertUnwindSafe(|| guard.turn(&**self.owner, command, self.now, reply.span())));
         let Ok(TurnResult { answer, change }) = turned else {
             let message = "internal error while running the twin's command; see the node's log".into();
             reply.send(Err(Refusal::Unavailable { message, retry_after_ms: 1000 }));
             return false;
         };
+        reply.begin_step(if change.is_some() { "commit" } else { "confirm read" });
         let settled = ReadyAnswer { reply, answer };
         let Some(change) = change else {
             let rests_on_in_flight = guard.rests_on_in_flight(&**self.owner);
             if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest }.push(settled);
             return false;
         };
-        let commit = child_of(&span, || tracing::info_span!(parent: &span, "commit", rows = change.rows.len()));
         if change.delete_floor.is_some() {
             // A delete raises the floor in the same commit, which must contain no other twin's changes.
-            let ready = ReadyAnswers {
-                answers: SmallVec::from_buf([settled]),
-                spans: vec![commit, span],
-                admissions: self.admissions.clone(),
-            };
+            let ready = ReadyAnswers { answers: SmallVec::from_buf([settled]), admissions: self.admissions.clone() };
             guard.committed_as(self.owner.commit(vec![change], CommitCompletion::answer(ready)));
             return false;
-        }
-        if !span.is_none() {
-            self.spans.extend([commit, span]);
         }
         self.bytes += change.entry_bytes();
         self.changes.push(change);
@@ -200,24 +188,15 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
             return None;
         }
         self.bytes = 0;
-        let ready = ReadyAnswers {
-            answers: std::mem::take(&mut self.changed),
-            spans: std::mem::take(&mut self.spans),
-            admissions,
-        };
+        let ready = ReadyAnswers { answers: std::mem::take(&mut self.changed), admissions };
         Some(self.owner.commit(std::mem::take(&mut self.changes), CommitCompletion::answer(ready)))
     }
 
     fn confirm(&mut self, rests_on_in_flight: bool, admissions: &SmallVec<[O::Admission; 1]>) {
         let answers = if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest };
         if !answers.is_empty() {
-            let ready =
-                ReadyAnswers { answers: std::mem::take(answers), spans: Vec::new(), admissions: admissions.clone() };
+            let ready = ReadyAnswers { answers: std::mem::take(answers), admissions: admissions.clone() };
             self.owner.confirm(rests_on_in_flight, CommitCompletion::answer(ready));
         }
     }
-}
-
-fn child_of(parent: &Span, make: impl FnOnce() -> Span) -> Span {
-    if parent.is_none() { Span::none() } else { make() }
 }

@@ -9,5 +9,6 @@ mod once;
 mod section;
 mod story;
 mod twin_model;
+mod untraced;
 mod value;
 mod view;

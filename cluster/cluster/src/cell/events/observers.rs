@@ -24,6 +24,7 @@ use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::op::Op;
+use twin_core::trace::delivery;
 
 use super::arrival::SiteArrival;
 use super::event_ring::{
@@ -255,6 +256,7 @@ impl EventBroadcaster {
         for event in events {
             match &event.kind {
                 TwinEventKind::Desired { gateway: Some(gateway), version, ops } => {
+                    delivery::committed(&event.twin, *version, gateway);
                     self.sessions.desired_became(gateway, &event.twin, *version, ops);
                 }
                 TwinEventKind::Attached { gateway, attachment, before: Some(before) } if before != gateway => {

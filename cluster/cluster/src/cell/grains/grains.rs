@@ -19,7 +19,6 @@ use indexmap::IndexMap;
 use parking_lot::Mutex;
 use ractor::{ActorRef, ActorRuntime, SpawnErr};
 use tokio::runtime::Handle;
-use tracing::Span;
 use twin_consensus::CommitPermit;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
@@ -39,14 +38,6 @@ use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
 use crate::cell::twin_hash::twin_hash;
 use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX};
-
-/// The admission permit and span that the commands of a batch share.
-pub(crate) struct BatchContext {
-    /// The permit, held until the commands are answered.
-    pub admission: CommitPermit,
-    /// The commands' span, if they are traced.
-    pub span: Span,
-}
 
 struct ActiveGrain {
     grain: Grain,
@@ -151,7 +142,7 @@ impl<O: GrainOwner> GrainTable<O> {
         owner: &Arc<O>,
         is_current: impl Fn() -> bool,
         commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
-        BatchContext { admission, span }: BatchContext,
+        admission: &CommitPermit,
     ) {
         let mut turns = TurnBatch::new(owner, self.clock.wall());
         let mut locked = LockedCommands::new();
@@ -166,7 +157,7 @@ impl<O: GrainOwner> GrainTable<O> {
             let mut tried = shard.lock().try_lock(&twin, &is_current);
             if matches!(tried, TryLockOutcome::Held) && !(locked.is_empty() && turns.is_empty()) {
                 // This batch may hold the grain's lock itself. Finish its turns so far, and try again.
-                turns.run_locked(&mut locked, &admission, &span);
+                turns.run_locked(&mut locked, admission);
                 turns.give();
                 tried = shard.lock().try_lock(&twin, &is_current);
             }
@@ -179,11 +170,11 @@ impl<O: GrainOwner> GrainTable<O> {
             if let TryLockOutcome::Taken(guard) = tried {
                 locked.push((guard, command, reply));
                 if locked.len() == LOCKED_GRAINS_MAX {
-                    turns.run_locked(&mut locked, &admission, &span);
+                    turns.run_locked(&mut locked, admission);
                 }
                 continue;
             }
-            let queued = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
+            let queued = QueuedCommand { command, reply, admission: admission.clone() };
             let mut shard = shard.lock();
             // A refusal is sent only after the shard's lock is released.
             match self.activated(&mut shard, owner, &is_current, &twin) {
@@ -194,7 +185,7 @@ impl<O: GrainOwner> GrainTable<O> {
                 }
             }
         }
-        turns.run_locked(&mut locked, &admission, &span);
+        turns.run_locked(&mut locked, admission);
         drop(turns);
         self.activate(owner, pending);
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
@@ -389,15 +380,6 @@ impl ActiveGrain {
         self.waiting.get_or_insert_default().queue.push_back(queued);
         is_first.then(|| PendingGrain { twin, grain: self.grain.clone() })
     }
-}
-
-/// The current span if it belongs to a sampled batch or request, which carries a trace context; otherwise a disabled
-/// span. The session's own span is always present, and tracing each of its messages would cost more than handling the
-/// message.
-pub(crate) fn sampled_span() -> Span {
-    let current = Span::current();
-    let sampled = current.metadata().is_some_and(|metadata| metadata.fields().field("traceparent").is_some());
-    if sampled { current } else { Span::none() }
 }
 
 /// Whether the grain is idle: it has no queued or running command, and all its commits are applied.

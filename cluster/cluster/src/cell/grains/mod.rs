@@ -10,6 +10,6 @@ mod loader;
 mod owner;
 mod supervisor;
 
-pub(crate) use grains::{BatchContext, GrainTable, sampled_span};
+pub(crate) use grains::GrainTable;
 pub(crate) use loader::{load, load_many};
 pub(crate) use owner::GrainOwner;

@@ -454,7 +454,9 @@ impl SessionBackend for GatewayBackend {
             }));
         };
         let cell = self.cell.feature_context();
-        let answer = (hooks.answer_gateway)(cell.clone(), gateway.clone(), body);
+        let span = self.cell.store.current_span();
+        span.set("twinmesh.feature", hooks.request_name);
+        let answer = span.instrument((hooks.answer_gateway)(cell.clone(), gateway.clone(), body));
         drop(cell.spawn(async move { reply(answer.await) }));
     }
 

@@ -17,6 +17,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{Floor, OwnerClock};
 use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
+use twin_core::trace::{CELL, Span};
 use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, cell as cell_family, home_slot};
 use twin_storage::{GroupReader, RowChange, StorageBudgets};
@@ -32,7 +33,7 @@ use super::slots::{HomeSlotRow, VersionFloors};
 use crate::cell::counters::ClusterCounters;
 use crate::cell::events::replay::{EventPredicate, EventReplay, EventReplayer};
 use crate::cell::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
-use crate::cell::grains::{BatchContext, GrainOwner, GrainTable, sampled_span};
+use crate::cell::grains::{GrainOwner, GrainTable};
 use crate::feature::{CellHooks, HookContext};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
@@ -356,8 +357,20 @@ impl CellStore {
         admitted: AdmissionPermit,
     ) {
         let is_current = || self.is_current(leadership.lead.epoch);
-        let shared = BatchContext { admission: Arc::new(admitted), span: sampled_span() };
-        self.grains.submit(leadership, is_current, commands, shared);
+        let request = self.current_span();
+        let commands = commands.map(|(twin, command, reply)| (twin, command, reply.traced_under(&request)));
+        self.grains.submit(leadership, is_current, commands, &(Arc::new(admitted) as CommitPermit));
+    }
+
+    /// The current span, which is marked with this cell's name.
+    pub(crate) fn current_span(&self) -> Span {
+        let span = Span::current();
+        if span.is_enabled()
+            && let Some(Ok(name)) = self.directory.get().map(|own| own.registry().name_of_cell(self.reader.cell()))
+        {
+            span.set(CELL, name);
+        }
+        span
     }
 
     /// Evicts this cell's share of the grains that exceed the node's budget.

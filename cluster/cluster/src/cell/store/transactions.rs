@@ -9,17 +9,16 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
-use tracing::Span;
 use twin_consensus::CommitPermit;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::TwinCommand;
-use twin_core::grain::{ReplyHandle, TransactionResult, transact};
+use twin_core::grain::{ReplyHandle, TransactionResult, WAIT_FOR_GRAIN, transact};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
+use twin_core::trace::SpanKind;
 
 use super::cell::CellStore;
 use super::leadership::CellLeadership;
-use crate::cell::grains::BatchContext;
 use crate::limits::{GRAIN_LOOK_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
 
 impl CellStore {
@@ -33,12 +32,14 @@ impl CellStore {
         let (leadership, admission) = self.admit_writes(commands.len(), bytes)?;
         let is_current = || self.is_current(leadership.lead.epoch);
         let (sender, receiver) = oneshot::channel();
+        let waiting = self.current_span().child(WAIT_FOR_GRAIN, SpanKind::Internal);
         let mut tries = 0;
         let mut loads = 0;
         let mut load_refusal = None;
         loop {
             let unloaded = match self.grains.try_lock_all(commands.iter().map(|(twin, _)| twin), is_current) {
                 Ok(guards) => {
+                    drop(waiting);
                     transact(&*leadership, guards, commands, leadership.now(), move |result| {
                         drop(admission);
                         // The caller may have been cancelled. The transaction runs regardless.
@@ -80,8 +81,7 @@ impl CellStore {
             answers.push(receiver);
             (twin, read.clone(), ReplyHandle::once(move |answer| drop(sender.send(answer.err()))))
         });
-        let context = BatchContext { admission, span: Span::none() };
-        self.grains.submit(leadership, || self.is_current(leadership.lead.epoch), reads, context);
+        self.grains.submit(leadership, || self.is_current(leadership.lead.epoch), reads, &admission);
         join_all(answers).await.into_iter().flatten().flatten().find(|refusal| refusal.retry_after().is_some())
     }
 }

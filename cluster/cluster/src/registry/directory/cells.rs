@@ -51,6 +51,12 @@ impl CellDirectory {
         scan.rows.iter().map(|(_, value)| decode("cell", value).map_err(unreadable)).collect()
     }
 
+    /// The name of a cell.
+    pub(crate) fn name_of_cell(&self, cell: CellId) -> Result<String, Refusal> {
+        let row = self.cells()?.into_iter().find(|row| row.cell == cell);
+        Ok(row.map(|row| row.name).filter(|name| !name.is_empty()).unwrap_or_else(|| FIRST_CELL_NAME.to_owned()))
+    }
+
     /// Highest number that any cell ever had.
     pub(crate) fn last_cell(&self) -> Result<CellId, Refusal> {
         let counted = CellId::new(self.cluster()?.last_cell);

@@ -9,9 +9,11 @@ use twin_core::numbers::Incarnation;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::rows::{self as twin_rows, HomeRow, RowKind};
+use twin_core::trace::{Span, SpanKind};
 use twin_storage::families::{Family, RowType, home};
 use twin_storage::{GroupReader, RowChange};
 
+use super::WAIT_FOR_BEHAVIOUR;
 use crate::batch::Batch;
 use crate::jobs::Leader;
 use crate::keys::{self, FAMILY};
@@ -40,12 +42,14 @@ pub(crate) struct TurnMail {
     own: Vec<Bytes>,
     sent: Vec<Message>,
     consumed: Option<(u64, u64)>,
+    /// The turn's span.
+    span: Span,
 }
 
 impl TurnMail {
     pub(crate) fn take_from(effects: &mut Effects) -> Self {
         let own = effects.mail.iter().map(encode).collect();
-        Self { own, sent: std::mem::take(&mut effects.sent), consumed: effects.consumed }
+        Self { own, sent: std::mem::take(&mut effects.sent), consumed: effects.consumed, span: Span::current() }
     }
 
     /// Upper bound of the bytes that the mail adds to its entry.
@@ -89,7 +93,7 @@ impl Batch<'_> {
         self.get::<MailboxRow>(&keys::of_site(&RowType::MAILBOX, site)).unwrap_or_default().last
     }
 
-    pub(crate) fn add_mail(&mut self, site: &SiteId, twin: &TwinId, TurnMail { own, sent, consumed }: TurnMail) {
+    pub(crate) fn add_mail(&mut self, site: &SiteId, twin: &TwinId, TurnMail { own, sent, consumed, span }: TurnMail) {
         if let Some((sequence, bytes)) = consumed {
             let key = keys::mail(&RowType::MAIL_ITEM, site, twin.as_str(), Some(sequence));
             self.rows.push(RowChange::delete(FAMILY, key));
@@ -97,6 +101,7 @@ impl Batch<'_> {
         }
         for item in own {
             self.post(site, twin, item);
+            self.trace_latest_mail(site, &span);
         }
         for message in sent {
             if let Some(to_site) = &message.to_site {
@@ -109,8 +114,15 @@ impl Batch<'_> {
                     &to,
                     encode(&MailItem { incarnation, cause: BehaviourCause::Message(Box::new(message)) }),
                 );
+                self.trace_latest_mail(site, &span);
             }
         }
+    }
+
+    /// Lets the behaviour's run continue the trace of the turn that has posted the item.
+    fn trace_latest_mail(&self, site: &SiteId, turn: &Span) {
+        let waiting = turn.child(WAIT_FOR_BEHAVIOUR, SpanKind::Internal);
+        self.runtime.behaviours.traced_mail.insert(waiting, || (site.clone(), self.latest_mail(site)));
     }
 
     /// Removes mail that no turn consumes, unless it is gone. An `undeliverable` message returns to its sender.

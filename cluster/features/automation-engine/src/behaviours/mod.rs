@@ -26,13 +26,17 @@ mod waiting_calls;
 pub(crate) mod worker;
 
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::trace::PendingSpans;
 
 pub use calls::{Called, Calls};
 pub use logs::LogLine;
 pub use pool::RunnerPool;
 pub use twins::DryRun;
 
-/// A leader's in-memory state for behaviours. Apart from calls, logs and overruns, all of it can be read from rows again.
+/// The name of the span from the arrival of a call or a mailbox item until its code runs.
+const WAIT_FOR_BEHAVIOUR: &str = "wait for behaviour";
+
+/// A leader's in-memory state for behaviours. Apart from calls, logs, spans and overruns, all of it can be read from rows again.
 #[derive(Default)]
 pub(crate) struct Behaviours {
     calls: waiting_calls::WaitingCalls,
@@ -40,6 +44,8 @@ pub(crate) struct Behaviours {
     mailboxes: schedule::Schedule<TwinId>,
     /// The sites to which each site has messages.
     remote: schedule::Schedule<SiteId>,
+    /// The spans of traced mailbox items, by site and sequence number.
+    traced_mail: PendingSpans<(SiteId, u64)>,
     code: code::CodeCache,
     creations: creation::Creations,
     logs: logs::Logs,

@@ -12,6 +12,7 @@ use twin_automation::{BehaviourCause, Definitions, Invocation, MailItem, TwinReq
 use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 use twin_runner::{Code, Failure, FailureKind, Runner, Turn};
 use twin_storage::families::RowType;
 
@@ -47,6 +48,8 @@ struct Ran {
     behaviour: u64,
     lines: Vec<LogLine>,
     call: Option<WaitingCall>,
+    /// The span of the result's wait for its grain.
+    span: Span,
 }
 
 /// An item that no behaviour takes.
@@ -106,9 +109,11 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
 
     let Round { mut ran, discards, end, .. } = round;
     ran.sort_by_key(|(ran, _)| ran.at);
+    let spans = ran.iter_mut().map(|(ran, _)| std::mem::take(&mut ran.span)).collect();
     let (ran, requests): (Vec<_>, Vec<_>) = ran.into_iter().unzip();
     let discarded: Vec<usize> = discards.iter().map(|discard| discard.at).collect();
-    let submit = async { if requests.is_empty() { Vec::new() } else { leader.ask_twins(requests).await } };
+    let submit =
+        async { if requests.is_empty() { Vec::new() } else { leader.ask_twins_traced(requests, spans).await } };
     let (answers, is_discarded) = tokio::join!(submit, discard(leader, discards));
     // A twin's first cause that stays makes all its later ones stale, so the first one decides.
     let mut failed_at = None;

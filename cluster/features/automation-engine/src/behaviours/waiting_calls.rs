@@ -10,7 +10,9 @@ use tokio::sync::oneshot;
 use twin_automation::Call;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::trace::{SITE, Span, SpanKind};
 
+use super::WAIT_FOR_BEHAVIOUR;
 use super::calls::Called;
 use crate::limits::{
     CALL_OVERHEAD_BYTES, CALLS_BYTES_MAX, RETRY_PAUSE, SITE_CALLS_BYTES_MAX, TWIN_CALLS_BYTES_MAX, TWIN_ITEMS_MAX,
@@ -23,6 +25,8 @@ pub(super) struct WaitingCall {
     pub(super) call: Call,
     /// The latest sequence number in the site's mailbox at the call's arrival. The call runs after the items up to it, and before later ones.
     pub(super) after: u64,
+    /// The span of the wait.
+    pub(super) span: Span,
     caller: oneshot::Sender<Response>,
 }
 
@@ -95,7 +99,9 @@ impl WaitingCalls {
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
         }
         let (caller, response) = oneshot::channel();
-        let waiting = WaitingCall { call, after, caller };
+        let span = Span::current().child(WAIT_FOR_BEHAVIOUR, SpanKind::Internal);
+        span.set(SITE, &key.0);
+        let waiting = WaitingCall { call, after, span, caller };
         state.edit(&key, waiting.bytes(), |queue| {
             queue.push_back(waiting);
             ((), 0)

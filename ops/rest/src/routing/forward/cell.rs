@@ -14,11 +14,13 @@ use tokio::time::{Instant, sleep_until};
 use twin_cluster::membership::role::NodeRole;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
+use twin_core::trace::SpanKind;
 
 use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 use super::connect::{connect, over};
 use super::heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 use super::send::query_interrupted;
+use super::span::{forward_span, propagate, set_server};
 use crate::RestState;
 use crate::limits::{
     CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_RETRY_AFTER, FORWARD_RETRY_TIMEOUT,
@@ -169,12 +171,14 @@ pub(crate) async fn ask_cell_once(
     let client = request.peer_addr();
     let is_here = || asked.is_stale && rest.cluster.cell.node().has_replica_of(cell);
     let role = rest.cluster.cell.node().role_in(cell);
+    let span = forward_span();
     let (mut sender, connection) = if role.is_active() || is_here() {
         let own = rest.own.get().ok_or_else(|| "this node is starting".to_owned())?;
         let (near, far) = duplex(CELL_STREAM_BYTES);
         own.serve(Box::new(far), client).await.map_err(|error| error.to_string())?;
         over(Box::new(near)).await?
     } else if let NodeRole::Standby { active: Some(leader) } = role {
+        set_server(&span, &leader);
         connect(rest, &leader, client, asked.is_download).await?
     } else {
         return Err("the cell has no known leader".to_owned().into());
@@ -197,11 +201,13 @@ pub(crate) async fn ask_cell_once(
             ForwardedRequestBody::new(&length, Payload::from(body.clone()))
         }
     };
-    let sent = sent.body(body).map_err(|error| error.to_string())?;
+    let mut sent = sent.body(body).map_err(|error| error.to_string())?;
+    propagate(&span, &mut sent);
     let answer = sender.send_request(sent).await.map_err(|error| match error {
         error if error.is_canceled() => CellFailure::Unreached(error.to_string()),
         error => CellFailure::Lost(error.to_string()),
     })?;
+    span.set_http_status(answer.status().as_u16(), SpanKind::Client);
     let text = |name: &str| answer.headers().get(name).and_then(|value| value.to_str().ok());
     let staleness_ms = text("twinmesh-staleness-ms").and_then(|age| age.parse().ok());
     let content_type = text("content-type").unwrap_or_default().to_owned();

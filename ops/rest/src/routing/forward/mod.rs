@@ -2,7 +2,7 @@
 //! bodies are streamed with backpressure, so batches, exports, backups and event streams work through any node.
 //!
 //! - [`nodes`] is the interface to the links between nodes;
-//! - [`send`] is the standby's side, with [`connect`], [`heads`] and [`bodies`];
+//! - [`send`] is the standby's side, with [`connect`], [`heads`], [`bodies`] and [`span`];
 //! - [`forwarded`](crate::connections::forwarded) is the active node's side;
 //! - [`ask`] requests data that only one particular node has, and [`cell`] requests a cell's part of a response from
 //!   its leader;
@@ -23,6 +23,7 @@ mod heads;
 mod lead;
 mod nodes;
 mod send;
+mod span;
 
 pub(crate) use ask::{ask, look};
 pub(crate) use bodies::ForwardedResponseBody;

@@ -9,11 +9,13 @@ use actix_web::web::Bytes;
 use tokio::time::{Instant, sleep_until};
 use twin_backup::MEDIA_TYPE;
 use twin_cluster::membership::ClusterMember;
+use twin_core::trace::SpanKind;
 
 use super::bodies::ForwardedRequestBody;
 use super::connect::connect;
 use super::heads::{CELL_HEADER, answer_of, request_of};
 use super::nodes::ActiveNode;
+use super::span::{forward_span, propagate, set_server};
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
 use crate::connections::unauthenticated::AnonymousConnection;
@@ -249,6 +251,8 @@ async fn send(
 ) -> Result<HttpResponse, ForwardFailure> {
     rest.metrics.forwarding.sent.inc();
     let is_download = traits.contains(&RouteTrait::Backup) || traits.contains(&RouteTrait::Export);
+    let span = forward_span();
+    set_server(&span, node);
     let connected = connect(rest, node, request.peer_addr(), is_download).await;
     let (mut to, connection) = connected.map_err(ForwardFailure::Unreached)?;
     let body = ForwardedRequestBody::new(request.headers(), payload);
@@ -256,6 +260,7 @@ async fn send(
     if let Some(cell) = rest.cell {
         sent.headers_mut().insert(CELL_HEADER, cell.get().into());
     }
+    propagate(&span, &mut sent);
     let answer = to.send_request(sent).await.map_err(|error| match error {
         error if error.is_canceled() => ForwardFailure::Unreached(error.to_string()),
         error if error.is_user() => ForwardFailure::Broken(error.to_string()),
@@ -264,6 +269,7 @@ async fn send(
             ForwardFailure::Lost(error.to_string())
         }
     })?;
+    span.set_http_status(answer.status().as_u16(), SpanKind::Client);
     if answer.status().is_success()
         && let Some(client) = request.conn_data::<AnonymousConnection>()
     {

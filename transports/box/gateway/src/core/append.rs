@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
+use twin_core::trace::{Span, SpanKind};
 
 use crate::core::admission::AppendError;
 use crate::core::twin::DeviceState;
@@ -162,6 +163,7 @@ impl GatewayCore {
             self.heard(&drafts, now);
             return Err((error, drafts));
         }
+        self.traced.insert(Span::current().child("wait in outbox", SpanKind::Internal), || self.next_key);
         self.queue_new_paths();
         let write_delay = self.write_delay();
         self.chunks.expect(drafts.bodies.len() + drafts.items.len() * 64, now + write_delay);

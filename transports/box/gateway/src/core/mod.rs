@@ -48,6 +48,7 @@ use twin_core::clock::Clock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, OutboxId, OwnerOrder, Seq, Stay};
 use twin_core::refusal::Refusal;
+use twin_core::trace::PendingSpans;
 use twin_transports::credit::CreditAllowance;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::FirstCredit;
@@ -149,6 +150,8 @@ pub(crate) struct GatewayCore {
     pub(crate) closing: bool,
 
     next_key: u64,
+    /// The spans of traced messages that are not sent yet, by the message's key.
+    traced: PendingSpans<u64>,
     used_bytes: u64,
     messages: u64,
     /// For each class, the devices that have a message ready to send, oldest message first.
@@ -240,6 +243,7 @@ impl GatewayCore {
             session_failure: None,
             closing: false,
             next_key: 1,
+            traced: PendingSpans::new(),
             used_bytes: 0,
             messages: 0,
             ready: Default::default(),

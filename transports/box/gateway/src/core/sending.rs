@@ -8,6 +8,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::provenance::Provenance;
 use twin_core::refusal::Refusal;
+use twin_core::trace::{Span, SpanKind};
 use twin_transports::credit::CreditAllowance;
 use twin_transports::limits::{
     BATCH_MESSAGES_MAX, BATCHES_IN_FLIGHT_MAX, CREDIT_WINDOW_BYTES_MIN, MESSAGE_CREDIT_BYTES,
@@ -76,6 +77,8 @@ pub(crate) struct OutgoingMessage {
 pub(crate) struct OutgoingBatch {
     pub(crate) batch: u64,
     pub(crate) messages: Vec<OutgoingMessage>,
+    /// Enabled if one of the messages is traced, or the batch itself is sampled.
+    pub(crate) span: Span,
 }
 
 /// Returns a batch's size in bytes, from its credit cost and its number of messages.
@@ -176,7 +179,14 @@ impl GatewayCore {
         self.batches[lane].insert(batch, InFlightBatch { sent, since: now, cost: 0 });
         self.counters.sent += messages.len() as u64;
         self.counters.batches += 1;
-        Some(OutgoingBatch { batch, messages })
+
+        let traced = self.traced.take(|key| messages.iter().any(|message| message.key == *key));
+        let span = if traced.is_empty() {
+            Span::start("send", SpanKind::Client, None)
+        } else {
+            Span::shared("send", SpanKind::Client, &traced)
+        };
+        Some(OutgoingBatch { batch, messages, span })
     }
 
     /// Returns whether the send window limits this class, which it does on a relayed session, where the class could

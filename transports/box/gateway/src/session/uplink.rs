@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tracing::Span;
 use twin_core::provenance::ReportOrigin;
 use twin_core::refusal::Refusal;
+use twin_core::trace::Span;
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::credit::cost;
 use twin_transports::frames::session::StreamClass;
@@ -46,15 +46,19 @@ pub(crate) async fn uplink(shared: &GatewayShared, link: &Link, class: Class, du
 
 /// The spans of the sampled batches in flight, by batch number. Bounded by the limit on batches in flight.
 #[derive(Default)]
-struct BatchSpans(Mutex<HashMap<u64, Span>>);
+struct BatchSpans(Mutex<HashMap<u64, (Span, tracing::Span)>>);
 
 impl BatchSpans {
-    /// Opens a span for a batch if it is sampled, and returns the trace context to send.
-    fn sent(&self, shared: &GatewayShared, batch: u64, messages: usize) -> Option<String> {
-        let trace_batch = shared.trace_batch.as_ref()?;
-        let span = tracing::info_span!("send", batch, messages);
-        let traceparent = trace_batch(&span)?;
-        self.0.lock().insert(batch, span);
+    /// Keeps a sampled batch's span open, and returns the trace context to send. The application's
+    /// [`TraceBatch`](crate::TraceBatch) takes precedence.
+    fn sent(&self, shared: &GatewayShared, batch: &OutgoingBatch) -> Option<String> {
+        let of_application = shared.trace_batch.as_ref().and_then(|trace_batch| {
+            let span = tracing::info_span!("send", batch = batch.batch, messages = batch.messages.len());
+            Some((trace_batch(&span)?, span))
+        });
+        let (traceparent, span) =
+            of_application.or_else(|| Some((batch.span.context()?.to_string(), tracing::Span::none())))?;
+        self.0.lock().insert(batch.batch, (batch.span.clone(), span));
         Some(traceparent)
     }
 
@@ -91,7 +95,7 @@ async fn write(
     let mut batch = first;
     loop {
         let number = batch.batch;
-        let trace = traced.sent(shared, number, batch.messages.len());
+        let trace = traced.sent(shared, &batch);
         if let Err(error) = fill(shared, class, &mut batcher, batch) {
             return SessionEnd::Failed(error);
         }

@@ -15,4 +15,5 @@ mod readings;
 mod refusals;
 mod sessions;
 mod silence;
+mod traces;
 mod updates;

@@ -7,9 +7,11 @@ use tokio::time::Instant;
 use twin_automation::limits::ERROR_BYTES_MAX;
 use twin_automation::{Activation, BehaviourCause, BehaviourOutput, Environment as _, TwinRequest};
 use twin_core::behaviour_call::CallResponse;
+use twin_core::grain::WAIT_FOR_GRAIN;
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_core::trace::{Span, SpanKind, TWIN};
 use twin_runner::{Code, FailureKind, Runner, Turn};
 
 use super::{Claimed, Discard, Ran, Round, RoundEnd, retry_crashed};
@@ -36,6 +38,7 @@ struct Prepared {
     code: Code,
     input: String,
     now: WallTime,
+    span: Span,
 }
 
 impl<'a> Round<'a> {
@@ -137,7 +140,21 @@ impl<'a> Round<'a> {
             self.discard_item(claimed, twin);
             return Err(twin.next());
         }
-        Ok(Prepared { input: snapshot.input(&cause, now), cause, code, now })
+
+        let waiting = match cause {
+            BehaviourCause::Call(_) => claimed.calls.front().map(|waiting| waiting.span.clone()),
+            _ => self.take_item_span(claimed, twin),
+        };
+        let span = waiting.unwrap_or_default().then("behaviour", SpanKind::Internal);
+        span.set(TWIN, &snapshot.id);
+        span.set("twinmesh.behaviour.script", &behaviour.script);
+        Ok(Prepared { input: snapshot.input(&cause, now), cause, code, now, span })
+    }
+
+    /// Takes the span of the twin's oldest item, if it is traced.
+    fn take_item_span(&self, claimed: &Claimed, twin: &Served<'_>) -> Option<Span> {
+        let sequence = twin.inbox.items.front()?.sequence;
+        self.leader.runtime.behaviours.traced_mail.take(|key| key.1 == sequence && key.0 == claimed.address.0).pop()
     }
 
     /// May have to load the code, which counts towards the round's time. If that fails, the turn fails too.
@@ -191,6 +208,7 @@ impl<'a> Round<'a> {
 
     /// Discards the twin's oldest item.
     fn discard_item(&mut self, claimed: &Claimed, twin: &mut Served<'_>) {
+        drop(self.take_item_span(claimed, twin));
         if let Some((epoch, mail)) = twin.inbox.epoch.zip(twin.inbox.items.pop_front()) {
             // A message that returns to its sender is written again.
             self.output_bytes += mail.bytes as usize;
@@ -200,7 +218,7 @@ impl<'a> Round<'a> {
 
     /// Takes a turn's cause from its queue, and adds the request that commits the result. Returns the twin's next service.
     fn complete(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>, prepared: &Prepared, turn: Turn) -> Next {
-        let Prepared { cause, code, now, .. } = prepared;
+        let Prepared { cause, code, now, span, .. } = prepared;
         let Some(activation) = &mut twin.activation else { unreachable!("a behaviour has taken the cause") };
         let behaviour = activation.behaviour;
         let runtime = &self.leader.runtime;
@@ -223,6 +241,11 @@ impl<'a> Round<'a> {
                 Err(failure.to_string())
             }
         };
+        span.set_number("twinmesh.behaviour.cpu_us", turn.cost.as_micros());
+        if outcome.is_err() {
+            span.fail("behaviour-failed");
+        }
+        let span = span.then(WAIT_FOR_GRAIN, SpanKind::Internal);
         let remark = match &outcome {
             Err(error) => Some(line(error.chars().take(ERROR_BYTES_MAX).collect(), true)),
             Ok(BehaviourOutput { remind: Some(_), .. }) if !behaviour.takes_own_reminders() => {
@@ -238,7 +261,7 @@ impl<'a> Round<'a> {
             let Some(mail) = twin.inbox.items.pop_front() else { unreachable!("the item has stayed in its queue") };
             (TwinRequest::Complete(Box::new(activation.complete((mail.sequence, mail.bytes), cause, outcome))), None)
         };
-        self.ran.push((Ran { at: twin.at, behaviour: behaviour.number, lines, call }, (id.clone(), request)));
+        self.ran.push((Ran { at: twin.at, behaviour: behaviour.number, lines, call, span }, (id.clone(), request)));
         twin.next()
     }
 }

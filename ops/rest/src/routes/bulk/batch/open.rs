@@ -7,6 +7,7 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Bytes, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use tokio::sync::mpsc;
+use twin_core::trace::Span;
 
 use super::feed::feed;
 use super::intake::BatchIntake;
@@ -48,10 +49,10 @@ pub(super) fn open(
         rest.runtime.spawn(BatchIntake::new(job, to_rounds).run(chunks, rest.closing.clone()));
         let registry = rest.cluster.registry()?.clone();
         let rounds = MultiCellBatch::new(rest, request, (counts, tally), to_client);
-        actix_web::rt::spawn(async move {
+        actix_web::rt::spawn(Span::current().instrument(Box::pin(async move {
             rounds.run(registry, queue).await;
             drop(permit);
-        });
+        })));
         return Ok(streamed(results));
     }
     let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
@@ -59,11 +60,11 @@ pub(super) fn open(
     // to be read on the worker.
     let pace = Arc::clone(&rest.pace);
     let cluster = rest.cluster.cell()?.clone();
-    rest.runtime.spawn(async move {
+    rest.runtime.spawn(Span::current().instrument(Box::pin(async move {
         let _open = pace.enter(&cluster);
         batch.run().await;
         drop(permit);
-    });
+    })));
     Ok(streamed(results))
 }
 

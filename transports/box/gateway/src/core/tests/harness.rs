@@ -201,7 +201,7 @@ impl Bench {
 
     /// Takes the next batch of `class`, with its bodies decoded from the wire format.
     pub(super) fn take_of(&mut self, class: Class) -> Option<TakenBatch> {
-        let OutgoingBatch { batch, mut messages } = self.core.take_batch(class, self.now)?;
+        let OutgoingBatch { batch, mut messages, .. } = self.core.take_batch(class, self.now)?;
         let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
         let db = self.core.db.clone().unwrap();
         self.read += filed.len();

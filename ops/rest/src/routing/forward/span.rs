@@ -1,0 +1,28 @@
+//! The span of a request that is sent to another node.
+
+use hyper::http::Request;
+use twin_cluster::membership::ClusterMember;
+use twin_core::trace::{Span, SpanKind};
+
+/// Starts the span before the connection is opened. It counts as failed until it gets the response's status.
+pub(super) fn forward_span() -> Span {
+    let span = Span::current().child("forward", SpanKind::Client);
+    span.fail("no-response");
+    span
+}
+
+/// Names the node that receives the request.
+pub(super) fn set_server(span: &Span, node: &ClusterMember) {
+    if let Some((host, port)) = node.peer.rsplit_once(':') {
+        span.set("server.address", host);
+        span.set_number("server.port", port.parse::<u16>().unwrap_or_default());
+    }
+}
+
+/// Makes the receiving node's span a child of `span`.
+pub(super) fn propagate<B>(span: &Span, request: &mut Request<B>) {
+    if let Some(traceparent) = span.context().and_then(|context| context.to_string().parse().ok()) {
+        span.set_http_method(request.method().as_str());
+        request.headers_mut().insert("traceparent", traceparent);
+    }
+}

@@ -1,0 +1,39 @@
+//! Tests that an application's trace context reaches the node.
+
+use std::sync::{Arc, OnceLock};
+
+use serde_json::json;
+use twin_core::trace::{self, SpanExport, SpanKind, TraceContext, Tracer};
+use twin_gateway::{Gateway, Options};
+
+use crate::node::{Node, World, id, within};
+
+static CONTINUED: OnceLock<TraceContext> = OnceLock::new();
+
+/// Records the first context that the node is asked to continue, and samples nothing.
+struct RecordingTracer;
+
+impl Tracer for RecordingTracer {
+    fn has_capacity(&self) -> bool {
+        true
+    }
+
+    fn start(&self, _: SpanKind, parent: Option<TraceContext>) -> Option<(TraceContext, SpanExport)> {
+        CONTINUED.set(parent?).ok();
+        None
+    }
+}
+
+#[twin_sim_kernel::test]
+async fn traceparent_of_trace_batch_reaches_the_node() {
+    const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    trace::install(Box::new(RecordingTracer));
+    let node = Node::start(World::new(true));
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        Options { trace_batch: Some(Arc::new(|_| Some(TRACEPARENT.to_owned()))), ..node.options("g1", dir.path()) };
+    let gateway = Gateway::open(options).unwrap();
+
+    within("the ack", gateway.report(&id("label"), &json!({"on": true})).await.unwrap().acked()).await.unwrap();
+    assert_eq!(CONTINUED.get().unwrap().to_string(), TRACEPARENT);
+}
