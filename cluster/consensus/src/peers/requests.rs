@@ -47,7 +47,8 @@ impl PeerLinks {
 
     async fn exchange(&self, carries: TrafficKind, node: ReplicaId, question: &impl Serialize) -> io::Result<Vec<u8>> {
         let span = Span::current().child("forward", SpanKind::Client);
-        let (mut send, mut recv) = self.open_to_node(carries, node, PeerRequest::Question).await?;
+        let opened = self.open_to_node(carries, node, PeerRequest::Question).await;
+        let (mut send, mut recv) = opened.inspect_err(|_| span.fail("no-response"))?;
         wire::write(&mut send, question).await?;
         if let Some(context) = span.context() {
             // An earlier release may have responded and stopped the stream already.
@@ -55,7 +56,8 @@ impl PeerLinks {
         }
         send.finish().map_err(io::Error::other)?;
 
-        wire::read_bytes(&mut recv, PEER_FRAME_BYTES_MAX).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        let response = wire::read_bytes(&mut recv, PEER_FRAME_BYTES_MAX).await;
+        response.inspect_err(|_| span.fail("no-response"))?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     pub(super) async fn answer_question(&self, send: &mut SendStream, recv: &mut RecvStream) -> io::Result<()> {

@@ -192,6 +192,8 @@ fn agent_continues_a_programs_trace_with_or_without_a_collector() {
     );
     ask(&agent, 3, "POST /v1/twins/stock/calls/echo", json!({ "payload": SECRET }));
     received.write("3 > POST /v1/twins/{id}/calls/{name} > gateway request");
+    traced(&node, 5, "POST", "twins/fridge/methods/defrost", json!({ "payload": SECRET }));
+    assert_eq!(received.span("5 > POST /api/v1/twins/{id}/methods/{name} > method call").kind, CLIENT);
     drop(agent);
 
     let agent = Agent::start(&built("twin-agent"), dir.path(), quic);
@@ -248,12 +250,14 @@ fn trace_follows_a_request_to_the_leader_of_its_cell() {
         let post = || traced(member.process(), 2, "POST", "templates/probe/messages", json!({"id": twin, "t": 4}));
         wait_for("the message is taken", post, |status| *status == 200);
     }
+    wait_for("all cells are listed", || traced(three.any(), 3, "GET", "twins", json!({})), |status| *status == 200);
     three.members.iter_mut().for_each(crate::cluster::three::Member::stop);
 
     let forward = received.span("1 > PUT /api/v1/twins/{id} > forward");
     assert_eq!((forward.kind, forward.attribute("twinmesh.cell")), (CLIENT, "berlin"));
     let turn = received.span("1 > PUT /api/v1/twins/{id} > forward > PUT /api/v1/twins/{id} > turn");
     assert_eq!([turn.attribute("twinmesh.cell"), turn.attribute("twinmesh.site")], ["berlin", "store"]);
+    received.span("3 > GET /api/v1/twins > forward > GET /api/v1/twins");
     let is_posted_remotely =
         |path: &String| path.starts_with("2 > ") && path.ends_with(" > forward > peer request > commit");
     assert!(received.paths().iter().any(is_posted_remotely), "{:#?}", received.paths());

@@ -55,6 +55,13 @@ fn malformed_traceparent_is_ignored() {
 }
 
 #[test]
+fn request_from_another_node_begins_no_trace() {
+    let caller = request().context().unwrap();
+    assert_eq!(Span::resume("peer", Some(&caller.to_string())).context().unwrap().trace_id, caller.trace_id);
+    assert!(!Span::resume("peer", None).is_enabled() && !Span::resume("peer", Some("malformed")).is_enabled());
+}
+
+#[test]
 fn spans_of_one_request_are_bounded() {
     let request = request();
     let children: Vec<Span> = (0..1000).map(|_| request.child("child", SpanKind::Internal)).collect();
