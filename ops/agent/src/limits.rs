@@ -231,3 +231,6 @@ pub(crate) const INSTALL_RETRY: Duration = Duration::from_secs(30);
 
 /// Size of a request with a departed device's readings, which shares the control stream with prices.
 pub(crate) const FORMER_READINGS_BYTES_MAX: usize = 32 * 1024;
+
+/// Longest wait for the export of the last spans. While the store's line is down, a restart must not wait for the collector.
+pub(crate) const SPAN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,6 +11,7 @@ use twin_runner::RunnerCommand;
 
 use crate::cli::{Cli, Command, RunArgs, TokenCommand};
 use crate::install::{self, Installer, Launcher};
+use crate::limits::SPAN_FLUSH_TIMEOUT;
 use crate::service::Exit;
 use crate::{api, log_tail, service, trial};
 
@@ -89,7 +90,7 @@ async fn run_until_signal(args: RunArgs) -> anyhow::Result<ExitCode> {
         SpanExporterHandle::start(ExporterOptions { service: "twin-agent", endpoint: None, sample_ratio: None })?;
     let exit = service::run(args, installers, RunnerCommand::this_program(), std::pin::pin!(stop.clone())).await;
     if let Some(exporter) = exporter {
-        exporter.shutdown().await;
+        let _unsent = tokio::time::timeout(SPAN_FLUSH_TIMEOUT, exporter.shutdown()).await;
     }
     match exit? {
         Exit::Updated if is_stopping() => Ok(ExitCode::SUCCESS),
