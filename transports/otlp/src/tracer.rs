@@ -1,28 +1,35 @@
-//! Records the process's spans with OpenTelemetry's SDK, at a bounded rate.
+//! Records the process's spans through `tracing-opentelemetry`, at a bounded rate.
+//!
+//! The spans have a subscriber of their own, so they do not depend on `RUST_LOG`, and no log line is exported with them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use opentelemetry::trace::{
-    self as otel, Span as _, SpanBuilder, SpanContext, Status, TraceContextExt as _, TraceFlags, TraceState,
-};
-use opentelemetry::{Context, KeyValue};
-use opentelemetry_sdk::trace::{SdkTracer, Span};
+use opentelemetry::Context;
+use opentelemetry::trace::{SpanContext, Status, TraceContextExt as _, TraceFlags, TraceState};
+use opentelemetry_sdk::trace::SdkTracer;
+use tracing::{Dispatch, Level, Span};
+use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt as _;
 use twin_core::trace::{AttributeValue, SpanData, SpanExport, SpanKind, TraceContext, Tracer};
 
 use crate::limits::SPANS_PER_SECOND_MAX;
 
-static PROCESS_ATTRIBUTES: OnceLock<Vec<KeyValue>> = OnceLock::new();
+/// The `tracing` target of exported spans.
+const TARGET: &str = "twinmesh::trace";
+
+static PROCESS_ATTRIBUTES: OnceLock<Vec<(&'static str, String)>> = OnceLock::new();
 
 /// Adds attributes to all later spans, such as a name that is not known when the exporter starts. Only the first call
 /// has an effect.
 pub fn set_process_attributes(attributes: impl IntoIterator<Item = (&'static str, String)>) {
-    PROCESS_ATTRIBUTES.get_or_init(|| attributes.into_iter().map(|(key, value)| KeyValue::new(key, value)).collect());
+    PROCESS_ATTRIBUTES.get_or_init(|| attributes.into_iter().collect());
 }
 
 pub(crate) struct OtlpTracer {
-    tracer: SdkTracer,
+    subscriber: Dispatch,
     /// The number of spans started in the current second.
     started: Arc<AtomicU64>,
 }
@@ -30,9 +37,15 @@ pub(crate) struct OtlpTracer {
 impl OtlpTracer {
     /// Must be called on a tokio runtime.
     pub(crate) fn new(tracer: SdkTracer) -> Self {
+        let layer = tracing_opentelemetry::layer().with_tracer(tracer).with_tracked_inactivity(false);
+        let layer = layer.with_location(false).with_threads(false).with_target(false);
+        // Without the filter, this subscriber would enable every log statement of the process.
+        let subscriber =
+            tracing_subscriber::registry().with(layer).with(Targets::new().with_target(TARGET, Level::INFO));
+
         let started = Arc::default();
         tokio::spawn(reset_each_second(Arc::clone(&started)));
-        Self { tracer, started }
+        Self { subscriber: Dispatch::new(subscriber), started }
     }
 }
 
@@ -59,42 +72,54 @@ impl Tracer for OtlpTracer {
         let parent = parent
             .map_or_else(Context::new, |parent| Context::new().with_remote_span_context(to_sdk(parent, is_remote)));
         let kind = match kind {
-            SpanKind::Internal => otel::SpanKind::Internal,
-            SpanKind::Server => otel::SpanKind::Server,
-            SpanKind::Client => otel::SpanKind::Client,
-            SpanKind::Producer => otel::SpanKind::Producer,
-            SpanKind::Consumer => otel::SpanKind::Consumer,
+            SpanKind::Internal => "internal",
+            SpanKind::Server => "server",
+            SpanKind::Client => "client",
+            SpanKind::Producer => "producer",
+            SpanKind::Consumer => "consumer",
         };
-        let span = SpanBuilder::from_name("").with_kind(kind).start_with_context(&self.tracer, &parent);
-        if !span.is_recording() {
+        let span = tracing::dispatcher::with_default(
+            &self.subscriber,
+            || tracing::info_span!(target: TARGET, parent: None, "span", otel.kind = kind),
+        );
+        span.set_parent(parent).ok()?;
+
+        // Reading the context starts the span, and samples it.
+        let started = span.context().span().span_context().clone();
+        if !started.is_sampled() {
             return None;
         }
 
         self.started.fetch_add(1, Ordering::Relaxed);
         let context = TraceContext {
-            trace_id: u128::from_be_bytes(span.span_context().trace_id().to_bytes()),
-            span_id: u64::from_be_bytes(span.span_context().span_id().to_bytes()),
+            trace_id: u128::from_be_bytes(started.trace_id().to_bytes()),
+            span_id: u64::from_be_bytes(started.span_id().to_bytes()),
             is_sampled: true,
         };
-        Some((context, Box::new(move |data| export(span, data))))
+        Some((context, Box::new(move |data| export(&span, data))))
     }
 }
 
-fn export(mut span: Span, data: &SpanData) {
-    span.update_name(data.name.clone());
-    span.set_attributes(PROCESS_ATTRIBUTES.get().into_iter().flatten().cloned());
-    span.set_attributes(data.attributes.iter().map(|(key, value)| match value {
-        AttributeValue::Text(text) => KeyValue::new(*key, text.clone()),
-        AttributeValue::Number(number) => KeyValue::new(*key, *number),
-    }));
+/// Completes the span, which is exported when it is dropped.
+fn export(span: &Span, data: &SpanData) {
+    span.context().span().update_name(data.name.clone());
+    for (key, value) in PROCESS_ATTRIBUTES.get().into_iter().flatten() {
+        span.set_attribute(*key, value.clone());
+    }
+    for (key, value) in &data.attributes {
+        match value {
+            AttributeValue::Text(text) => span.set_attribute(*key, text.clone()),
+            AttributeValue::Number(number) => span.set_attribute(*key, *number),
+        }
+    }
+
     if let Some(link) = data.link {
-        span.add_link(to_sdk(link, false), Vec::new());
+        span.add_link(to_sdk(link, false));
     }
     if let Some(code) = &data.error {
-        span.set_attribute(KeyValue::new("error.type", code.clone()));
+        span.set_attribute("error.type", code.clone());
         span.set_status(Status::error(""));
     }
-    span.end();
 }
 
 fn to_sdk(context: TraceContext, is_remote: bool) -> SpanContext {
