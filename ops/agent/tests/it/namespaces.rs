@@ -55,9 +55,10 @@ pub(crate) struct Network {
 
 impl Network {
     fn start() -> Self {
+        // Without a fixed MAC address, a bridge changes it when it loses a port, which cuts off the other boxes.
         run_ip(
             Command::new("sh"),
-            "link set lo up; address add 198.51.100.1/32 dev lo; link add switch up type bridge; \
+            "link set lo up; address add 198.51.100.1/32 dev lo; link add switch up address 02:00:00:00:00:01 type bridge; \
              address add 192.168.7.1/24 dev switch; address add 192.168.9.1/24 dev switch",
         );
         let dir = tempfile::tempdir().unwrap();
@@ -111,6 +112,11 @@ impl Network {
         client_of(&self.chain.node).get(path).json()
     }
 
+    /// The reported properties of the box's device.
+    pub(crate) fn reported(&self, store_box: &StoreBox) -> Value {
+        self.get(&format!("twins/d{}", store_box.number))["properties"]["reported"].take()
+    }
+
     /// Sends reports from the running boxes until the links of the connected gateways, in the order of their names, are accepted.
     #[track_caller]
     pub(crate) fn report_until(
@@ -139,8 +145,7 @@ impl Network {
     /// Waits for the box's last report, and asserts that each of its reports took effect once.
     #[track_caller]
     pub(crate) fn assert_reports_arrived_once(&self, store_box: &StoreBox) {
-        let twin = format!("twins/d{}", store_box.number);
-        let reported = || self.get(&twin)["properties"]["reported"].clone();
+        let reported = || self.reported(store_box);
         let reported = wait_for("the last report", reported, |reported| reported["n"] == store_box.reports);
         assert_eq!(reported["$version"], store_box.reports + 1, "{}", store_box.name);
     }
@@ -153,7 +158,8 @@ pub(crate) struct StoreBox {
     /// Setting this to `None` kills the agent.
     pub(crate) agent: Option<Process>,
     dir: PathBuf,
-    reports: u64,
+    /// The number of reports that the device has sent.
+    pub(crate) reports: u64,
     namespace: Process,
 }
 

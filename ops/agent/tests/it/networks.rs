@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_port;
@@ -116,6 +116,26 @@ fn a_box_listens_only_while_its_site_shares_only_on_its_lan_and_only_for_that_su
     network.assert_all_reports_arrived_once(&boxes);
 }
 
+/// Cuts the way from the node to the box, and has the node apply a report after that.
+fn lose_an_ack(network: &Network, store_box: &mut StoreBox) {
+    let route = format!("blackhole 192.168.7.1{}", store_box.number);
+    until("a report without an ack", || {
+        network.assert_reports_arrived_once(store_box);
+        network.ip(&format!("route add {route}"));
+        store_box.report();
+
+        // A transport that misses an ack before the report sends nothing new, so the attempt may have to be repeated.
+        let retry_at = Instant::now() + Duration::from_secs(1);
+        while Instant::now() < retry_at {
+            if network.reported(store_box)["n"] == store_box.reports {
+                return Some(());
+            }
+        }
+        network.ip(&format!("route delete {route}"));
+        None
+    });
+}
+
 #[test]
 fn reports_take_effect_once_when_a_box_changes_from_its_line_to_its_modem() {
     let Some(network) = own_network() else { return };
@@ -130,10 +150,7 @@ fn reports_take_effect_once_when_a_box_changes_from_its_line_to_its_modem() {
     for store_box in &mut boxes {
         // The node applies a report whose ack is lost, and then the line fails altogether.
         let number = store_box.number;
-        network.assert_reports_arrived_once(store_box);
-        network.ip(&format!("route add blackhole 192.168.7.1{number}"));
-        store_box.report();
-        network.assert_reports_arrived_once(store_box);
+        lose_an_ack(&network, store_box);
         network.ip(&format!("link set port{number} nomaster"));
         store_box.report();
 
