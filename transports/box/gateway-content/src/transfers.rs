@@ -213,10 +213,12 @@ impl Transfers {
         let given = shared.options.advertise.or(Some(bound.ip()).filter(|ip| !ip.is_unspecified()));
         let given = given.or_else(|| shared.gateway.lan_address());
         if given.is_none() && self.route.is_none() {
+            // Behind an HTTP proxy, the box may have neither a route to the node nor DNS for its name.
+            let peer = shared.gateway.http_proxy().map_or_else(|| shared.options.node.clone(), ToString::to_string);
             // Connecting a UDP socket selects the route, and sends nothing.
             let route = async {
                 let socket = UdpSocket::bind((bound.ip(), 0)).await.ok()?;
-                socket.connect(shared.options.node.as_str()).await.ok()?;
+                socket.connect(peer).await.ok()?;
                 socket.local_addr().ok().map(|local| local.ip().to_canonical())
             };
             self.route = timeout(NEIGHBOUR_TIMEOUT, route).await.ok().flatten();

@@ -218,6 +218,11 @@ impl Gateway {
         self.shared.lan.as_ref()?.ip_address()
     }
 
+    /// Returns [`Extensions::http_proxy`].
+    pub fn http_proxy(&self) -> Option<&HttpProxy> {
+        self.shared.http_proxy.as_deref()
+    }
+
     /// Returns whether idle devices are still [`TwinLink::Pending`] because the node is busy with other gateways, as after a failover.
     pub fn has_deferred_attaches(&self) -> bool {
         self.shared.core.lock().has_deferred_attaches()
