@@ -389,7 +389,8 @@ fn unshared_uplink(site: &SiteView) -> Option<Problem> {
         uplink.connections,
         reasons.join("; ")
     );
-    let remedy = "No data is lost. Check that the boxes are on one subnet and reach each other’s LAN port, or set the site’s uplink to `each`.";
+    let remedy = "No data is lost. Check that the boxes are on one subnet and reach each other’s LAN port. A box with several \
+                  networks may need `--lan interface:NAME`.";
     Some(Problem::new(ProblemKind::UplinkNotShared, direct.len() as u64, message, remedy))
 }
 

@@ -62,7 +62,7 @@ pub(super) fn find_lan(interface: Option<&str>) -> Result<Subnet, String> {
 fn choose<'a>(subnets: &'a [Subnet], interface: Option<&str>) -> Result<&'a Subnet, String> {
     if let Some(name) = interface {
         let named = subnets.iter().find(|subnet| subnet.interface == name && !subnet.address.is_link_local());
-        return named.ok_or_else(|| format!("the interface {name} has no IPv4 subnet"));
+        return named.ok_or_else(|| format!("the interface {name} is missing, or has no IPv4 subnet"));
     }
 
     let lans: Vec<&Subnet> = subnets.iter().filter(|subnet| subnet.is_private_lan()).collect();
@@ -197,7 +197,7 @@ mod tests {
             "several private LANs found among [eth0 192.168.7.11, eth1 10.0.0.5] (`--lan interface:NAME` selects one)"
         );
         assert_eq!(chosen(&two, Some("eth1")), "eth1");
-        assert_eq!(chosen(&two, Some("eth2")), "the interface eth2 has no IPv4 subnet");
+        assert_eq!(chosen(&two, Some("eth2")), "the interface eth2 is missing, or has no IPv4 subnet");
     }
 
     #[test]

@@ -60,7 +60,11 @@ impl Lan {
         // Port 0, meaning any free port, is valid here but not for `is_node`.
         let any_port = self.listen.strip_suffix(":0").map(|host| format!("{host}:1"));
         if !self.is_automatic() && !is_node(any_port.as_deref().unwrap_or(&self.listen)) {
-            return Err(refused("lan.listen", &self.listen, "must be host:port, auto or interface:NAME"));
+            return Err(refused(
+                "lan.listen",
+                &self.listen,
+                "must be host:port, auto or interface:NAME; an empty --lan turns the agent's sharing off",
+            ));
         }
         Ok(())
     }
