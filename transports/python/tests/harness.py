@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import random
 import socket
 import socketserver
 import subprocess
@@ -18,7 +17,10 @@ T = TypeVar("T")
 # Bounds every wait. Only a failing test reaches it.
 WAIT_SECONDS = 120
 ROOT = Path(__file__).parents[3]
-used_ports: set[int] = set()
+PORT_FIRST = 10_000
+BLOCK_PORTS = 100
+PORT_BLOCKS = 220
+block_locks: list[socket.socket] = []
 
 
 def until(condition: Callable[[], T | None]) -> T:
@@ -39,16 +41,35 @@ def take_event(stream: EventStream, kind: str) -> dict[str, Any]:
     return until(lambda: item.data if isinstance(item := take(stream), Event) and item.type == kind else None)
 
 
+def reserve_ports() -> Iterator[int]:
+    """Yields free ports below the ephemeral range, so that they stay free while their node restarts.
+
+    As in the crate `twin-ports`, a process owns a block of ports by listening on its first port, so concurrent test runs never share one.
+    """
+    for block in range(PORT_BLOCKS):
+        first = PORT_FIRST + (os.getpid() + block) % PORT_BLOCKS * BLOCK_PORTS
+        try:
+            lock = socket.create_server(("127.0.0.1", first))
+        except OSError:
+            continue
+        block_locks.append(lock)
+        yield from filter(is_free, range(first + 1, first + BLOCK_PORTS))
+
+
+def is_free(port: int) -> bool:
+    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp, contextlib.suppress(OSError):
+        tcp.bind(("127.0.0.1", port))
+        udp.bind(("127.0.0.1", port))
+        return True
+    return False
+
+
+reserved_ports = reserve_ports()
+
+
 def free_address() -> str:
-    """Returns a loopback address below the ephemeral range, so that it stays free while its node restarts."""
-    while True:
-        port = random.randrange(20000, 32000)
-        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp, contextlib.suppress(OSError):
-            tcp.bind(("127.0.0.1", port))
-            udp.bind(("127.0.0.1", port))
-            if port not in used_ports:
-                used_ports.add(port)
-                return f"127.0.0.1:{port}"
+    """Returns a loopback address that no other test gets."""
+    return f"127.0.0.1:{next(reserved_ports)}"
 
 
 class Program:
