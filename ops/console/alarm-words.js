@@ -3,7 +3,7 @@ import { h, link, mark, to, when } from './parts.js';
 import { keys, properties } from './progress.js';
 import { formatted, inUnits, nearestLimit, withOwnLimits } from './values.js';
 import { descriptionsOf, deviceTitle, vocabulary } from './vocabulary.js';
-import { hasText, t } from './words.js';
+import { current, hasText, t } from './words.js';
 
 /** @typedef {import('./types.d.ts').AlarmOccurrence} Alarm @typedef {Pick<Alarm, 'name' | 'source'>} Named */
 
@@ -14,7 +14,8 @@ const ruleWords = ({ name, source }) => source === 'rule' ? vocabulary().alarms[
 export function titlePattern({ name, source }) {
   if (source !== 'system' && (source !== 'device' || name !== 'sensor-fault')) return ruleWords({ name, source })?.title;
   const id = [name, name.startsWith('unwatched-') && 'unwatched', name.endsWith('-offline') && 'outage'].map(one => `alarm.${one}.title`).find(hasText);
-  return id && t(id, { device: '{device}', part: name.replace(/-offline$/, '') });
+  const cause = id === 'alarm.unwatched.title' && hasText(`alarm.${name}.reason`) ? `: ${t(`alarm.${name}.reason`)}` : '';
+  return id && t(id, { device: '{device}', part: name.replace(/-offline$/, '') }) + cause;
 }
 
 /** Such as "Cake freezer is too warm". @param {Named & { deviceId?: string | null }} alarm @param {string | null} [device] Its title. @param {string | null} [pattern] */
@@ -47,6 +48,7 @@ export function alarmDetails(alarm, described = descriptionsOf(alarm.deviceId), 
   return [...properties(details)].map(([pointer, value]) => {
     const name = keys(pointer).join('.');
     if (!Object.hasOwn(described, name)) {
+      if (name === 'reason' && current.language !== 'en' && hasText(`alarm.${alarm.name}.reason`)) return h('p', t('Reason'), ': ', t(`alarm.${alarm.name}.reason`));
       if (['reason', 'property'].includes(name)) return h('p', name === 'reason' ? t('Reason') : t('Value'), ': ', readable(value));
       return !limitTags.includes(name) && h('p', keys(pointer).join(' ').replace(/(?<=[a-z])[A-Z](?=[a-z])/g, initial => ` ${initial.toLowerCase()}`), ': ', readable(value));
     }
@@ -73,4 +75,5 @@ export function alarmState({ cleared, ending, acknowledged, site, isGone }) {
 export const endingNote = ({ cleared, ending = '' }) => cleared && ending !== 'recovered' && h('div', { class: 'soft' }, {
   manual: t('Closed by hand'), edited: t('Rule or limit edited'), deselected: t('Device no longer checked'), deleted: t('Rule deleted'),
   'device-gone': t('Device replaced, moved or deleted'), superseded: t('Replaced by another alarm'), past: t('Reported after the fact'),
+  outside: t('Still outside its limit'),
 }[ending] ?? t('Reason for the end unknown'));

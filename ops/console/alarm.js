@@ -40,9 +40,9 @@ export const alarmPage = {
       h('p', { class: 'choices' }, link(`#/alarms?site=${id}`, t('Show open alarms')), link(to('report', id), t('Record')))];
     conventions.set(current.site = id, data.conventions);
     const { alarm, words, properties, series } = data, title = alarmTitle(alarm, data.deviceTitle || alarm.deviceId, words.title);
-    const description = inUnits(properties[words.property ?? ''] ?? {}, id), mayRespond = data.mayRespond && !alarm.cleared;
+    const description = inUnits(properties[words.property ?? ''] ?? {}, id), { mayRespond } = data;
     const isSettled = !data.needsAcknowledgement && (!alarm.cleared || alarm.ending === 'recovered');
-    if (!responses.has(visit) || data.needsAcknowledgement && alarm.acknowledged) responses.set(visit, Number(!data.needsAcknowledgement));
+    if (!responses.has(visit) || data.needsAcknowledgement && alarm.acknowledged) responses.set(visit, Number(alarm.cleared ? !!alarm.notes : !data.needsAcknowledgement));
     const form = mayRespond && responseForm(visit, data);
     return [h('div', { class: 'narrow' },
       h('p', { class: 'soft' }, data.siteTitle || id, ` · ${severityName(alarm.severity)} · ${openingTime(alarm)}`),
@@ -55,7 +55,7 @@ export const alarmPage = {
       h('div', { class: 'lead' }, escalation(data), alarmDetails(alarm, properties, words.property)),
       h('div', !!responses.get(visit) && form && folded(`more-${responses.get(visit)}`, t('Add a note'), form)),
       h('p', { class: 'choices' }, alarm.deviceId && link(to('device', alarm.deviceId), t('Open the device')),
-        mayRespond && !query.has('code') && h('button', { onclick: () => closeByHand(visit, alarm, title) }, t('Close by hand'))))];
+        mayRespond && !alarm.cleared && !query.has('code') && h('button', { onclick: () => closeByHand(visit, alarm, title) }, t('Close by hand'))))];
   },
 };
 
@@ -81,7 +81,7 @@ function escalation({ told, next, needsAcknowledgement }) {
 /** Mail scanners run scripts that submit forms, so only a real tap or key chooses an action. @param {Visit} visit @param {Described} described */
 function responseForm(visit, { alarm, words: { actions } }) {
   const note = h('input', { maxlength: NOTE_CHARS_MAX, placeholder: t('Note'), 'aria-label': t('Note') }), wrong = h('p', { class: 'wrong', role: 'alert' });
-  const save = h('button', { class: 'main', disabled: true }, responses.get(visit) ? t('Save') : t('Confirm acknowledgement'));
+  const save = h('button', { class: 'main', disabled: true }, responses.get(visit) || alarm.cleared ? t('Save') : t('Confirm acknowledgement'));
   /** @type {string | undefined} */
   let chosen;
   const option = (/** @type {string} */ action) => {

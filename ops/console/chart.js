@@ -14,7 +14,7 @@ const GAP_MS = 30 * 60_000, SLOW_GAP_MS_MAX = 3 * 3_600_000, INTERVALS_MIN = 4;
 
 /** Converts a duration of ISO 8601 to milliseconds. @param {string} text */
 export function milliseconds(text) {
-  const [days = 0, hours = 0, minutes = 0, seconds = 0] = ['D', 'H', 'M', 'S'].map(unit => Number(text.match(`(\\d+)${unit}`)?.[1] ?? 0));
+  const [days = 0, hours = 0, minutes = 0, seconds = 0] = ['D', 'H', 'M', 'S'].map(unit => Number(text.toUpperCase().match(`(\\d+)${unit}`)?.[1] ?? 0));
   return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
 }
 

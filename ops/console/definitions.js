@@ -1,5 +1,5 @@
 // The screens for rules (with filters, series, templates and behaviours) and for sinks, and the same for people's definitions.
-import { approve, effectsOf } from './coverage.js';
+import { approve, askApproved, effectsOf } from './coverage.js';
 import { definitionFields } from './definition-forms.js';
 import { Refusal, ask, get, may, path } from './node.js';
 import { confirm, count, enable, folded, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
@@ -90,7 +90,7 @@ function listing(collection, all, address, reload) {
   };
   const buttons = (/** @type {Definition} */ { name, paused }) => {
     const button = (/** @type {string} */ verb, /** @type {() => void} */ onclick) => h('button', { onclick, 'aria-label': `${verb} ${noun} ${name}` }, verb);
-    const remove = run('Delete', name, () => ask('DELETE', addressOf(collection, name)).then(() => `Deleted ${noun} ${name}.`));
+    const remove = run('Delete', name, () => askApproved('DELETE', addressOf(collection, name)).then(() => `Deleted ${noun} ${name}.`));
     const test = () => ask('POST', path`/sinks/${name}/test`, undefined, TEST_TIMEOUT_MS)
       .then(({ error }) => error ? `The test message was not delivered: ${error}` : 'The receiver accepted the test message.');
     return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
@@ -157,7 +157,7 @@ function editor(collection, edited, reload) {
       result.textContent = '';
       if (!effects) return;
       own = name.value;
-      const { secret, readings, send, format, warnings = [] } = await ask('PUT', address, body);
+      const { secret, readings, send, format, warnings = [] } = await (effects.length ? askApproved : ask)('PUT', address, body);
       const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';
       result.append(h('span', `Saved ${noun} ${name.value}.`, omitsAlarms && ' It sends no alarms, because it has readings: add "send": ["alarm"] for both.',
         secret && [' Its signing secret is shown only once: ', h('code', secret)], [...warnings, ...effects].map((/** @type {string} */ text) => [' ', h('mark', text)])));

@@ -1,4 +1,5 @@
 // A device: its values, desired and reported properties, charts, alarms, reminders and history, and method calls.
+import { alarmTestButton } from './alarm-test.js';
 import { alarmDetails } from './alarm-words.js';
 import { alarmList } from './alarms.js';
 import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
@@ -70,10 +71,11 @@ export const device = {
       h('h1', title, !isPlain && [title !== id && [' ', h('small', id)], criticalHeadline(data.openAlarms, false)]),
       isPlain ? h('p', { class: 'lead legend' }, storeLink(twin.site), freshness(twin, Date.now())) : technical(false, syncAndActions(visit, twin)),
       h('div', offlineNotice(twin)),
-      h('div', valueTiles(twin, described, visit.again)),
+      h('div', valueTiles(twin, described, visit.again, data.openAlarms)),
       h('div', openAlarms && section(t('Open alarms'), openAlarms)),
       h('div', charts({ ...data, description: { ...data.description, properties: described } }, visit.again)),
       muting(twin.site, id, data.mutes, visit.again),
+      h('div', Object.keys(data.description.alarmConditions).length > 0 && alarmTestButton(twin)),
       technical(isPlain, isPlain && [h('code', id), syncAndActions(visit, twin)], details(visit, data)),
     ];
   },

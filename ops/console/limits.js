@@ -1,5 +1,6 @@
 // Reads one property with a limit from all devices that have it, and ranks them.
 import { isOnline } from './availability.js';
+import { milliseconds } from './chart.js';
 import { fieldOf } from './columns.js';
 import { Refusal, ask } from './node.js';
 import { age } from './parts.js';
@@ -14,6 +15,8 @@ import { t } from './words.js';
 const ROWS_MAX = 100_000, PAGE = 1_000;
 /** The longest silence of a device whose gateway declares it online, as in coverage, and of one for which nobody vouches, as in charts. */
 const DECLARED_SILENT_MS = 25 * 3_600_000, SILENT_MS = 3 * 3_600_000;
+/** The longest silence of a device: its `maxAge` if its limit is binding. @param {Description} description @param {string} state */
+const silenceMs = ({ binding, maxAge = '2h' }, state) => binding && maxAge !== 'none' ? milliseconds(maxAge) : state === 'online' ? DECLARED_SILENT_MS : SILENT_MS;
 /** An older value is shown with its age. */
 const RECENT_MS = 30 * 60_000;
 
@@ -59,7 +62,7 @@ export async function loadReadings({ templates }, property, site, now) {
 function readingOf(row, tags, now) {
   const { deviceId, site, reading, state, lastActivityTime } = row;
   const description = inUnits(withOwnLimits(row.description, Object.fromEntries(tags.map((tag, at) => [tag, row[`tag${at}`]]))), site, row.wanted != null);
-  const isCurrent = isOnline({ ...row, availability: row }) && (state === 'polled' || now - Date.parse(lastActivityTime) < (state === 'online' ? DECLARED_SILENT_MS : SILENT_MS));
+  const isCurrent = isOnline({ ...row, availability: row }) && (state === 'polled' || now - Date.parse(lastActivityTime) < silenceMs(description, state));
   const value = isCurrent && typeof reading === 'number' ? reading : undefined, { limit, margin } = nearestLimit(value ?? 0, description);
   const lacksLimit = description.minTag && description.min === undefined || description.maxTag && description.max === undefined;
   const heardAt = isCurrent && state === 'polled' ? new Date(now).toISOString() : lastActivityTime;

@@ -79,7 +79,7 @@ export type Device = {
   twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
   behaviour: TwinBehaviour; mutes: Mute[]; description: TwinDescription; clearedAlarms: AlarmOccurrence[];
 };
-export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean; absolute?: boolean; shownUnit?: string };
+export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean; absolute?: boolean; binding?: boolean; maxAge?: string; shownUnit?: string };
 export type TwinDescription = { properties: Record<string, PropertyDescription>; alarmConditions: Record<string, string> };
 /** A template with a title, with its first devices in a store and their series. */
 export type DeviceKind = {

@@ -45,15 +45,17 @@ export const nearestLimit = (value, { min = -Infinity, max = Infinity }) => max 
 /**
  * A button that asks for a number in the unit shown, and says which value will be stored.
  * @param {string} title @param {number | undefined} old @param {Description} description @param {(stored: number) => Promise<unknown>} save
+ * @param {(stored: number) => boolean} [endsAlarm]
  */
-function changeButton(title, old, description, save) {
+function changeButton(title, old, description, save, endsAlarm) {
   const { unit, shownUnit, limitRange } = description, rounded = (/** @type {number} */ value) => shownUnit ? Number(value.toFixed(2)) : value;
   const onclick = () => {
     const read = () => {
       const { value, error } = parse(field.value, 0);
       return { error, stored: rounded(converted(Number(value), shownUnit && unit)) };
     };
-    const oninput = () => setText(preview, shownUnit && !read().error && t('Stored as {value}', { value: formatted(read().stored, { unit }) }));
+    const oninput = () => setText(preview, !read().error && [shownUnit && t('Stored as {value}', { value: formatted(read().stored, { unit }) }),
+      endsAlarm?.(read().stored) && [' ', t('This ends the open alarm, although the value has not changed.')]]);
     const field = h('input', { required: true, autocomplete: 'off', value: old === undefined ? '' : rounded(converted(old, shownUnit)), oninput }), preview = h('small');
     const [low, high] = limitRange?.map(bound => formatted(bound, description)) ?? [];
     oninput();
@@ -78,13 +80,15 @@ export function desiredButton(twin, name, description, reload) {
   return changeButton(subjectOf(twin, name, description), Number(valueOf(twin, `desired.${name}`)), { ...description, limitRange }, save);
 }
 
-/** A property's limits and desired value, each with the control that changes it. @param {Twin} twin @param {string} name @param {Description} description @param {() => void} reload */
-function settings(twin, name, description, reload) {
+/** A property's limits and desired value, each with the control that changes it. @param {Twin} twin @param {string} name @param {Description} description @param {() => void} reload @param {boolean} hasAlarm */
+function settings(twin, name, description, reload, hasAlarm) {
   const { deviceId, site } = twin, keys = name.split('.'), wanted = valueOf(twin, `desired.${name}`), subject = subjectOf(twin, name, description);
-  /** @param {string} label @param {number} [limit] @param {string} [tag] */
-  const limitLine = (label, limit, tag) => (tag || limit !== undefined) && h('small', `${label}: ${limit === undefined ? '–' : formatted(limit, description)} `,
-    tag && may(description.limitRange ? 'steer' : 'operate', site) && changeButton(`${subject}, ${label}`, limit, description, stored => ask('PATCH', path`/twins/${deviceId}`, { tags: { [tag]: stored } }).then(reload)));
-  return [limitLine(t('Lower limit'), description.min, description.minTag), limitLine(t('Upper limit'), description.max, description.maxTag),
+  const value = Number(valueOf(twin, `reported.${name}`));
+  /** @param {string} label @param {number} sign 1 for an upper limit. @param {number} [limit] @param {string} [tag] */
+  const limitLine = (label, sign, limit, tag) => (tag || limit !== undefined) && h('small', `${label}: ${limit === undefined ? '–' : formatted(limit, description)} `,
+    tag && may(description.limitRange ? 'steer' : 'operate', site) && changeButton(`${subject}, ${label}`, limit, description, stored => ask('PATCH', path`/twins/${deviceId}`, { tags: { [tag]: stored } }).then(reload),
+      stored => hasAlarm && sign * (value - Number(limit)) > 0 && sign * (value - stored) <= 0));
+  return [limitLine(t('Lower limit'), -1, description.min, description.minTag), limitLine(t('Upper limit'), 1, description.max, description.maxTag),
     hasField(twin, name, description) && isEditable(wanted) && (description.shownUnit
       ? h('small', desiredButton(twin, name, description, reload))
       : [h('small', t('New value in {unit}', { unit: description.unit })), valueField(deviceId, keys, wanted, reload)])];
@@ -110,11 +114,12 @@ export function shownValue(twin, name, general) {
 export const freshness = (twin, now) => h('span', { class: 'state' }, !isOnline(twin) && mark('dead'),
   h('span', !isOnline(twin) && `${t('offline')}, `, twin.lastActivityTime ? age(twin.lastActivityTime, now) : t('never heard')));
 
-/** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described @param {() => void} reload */
-export function valueTiles(twin, described, reload) {
+/** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described @param {() => void} reload @param {import('./types.d.ts').AlarmOccurrence[]} alarms */
+export function valueTiles(twin, described, reload, alarms) {
+  const hasAlarm = (/** @type {string} */ name) => alarms.some(({ details }) => Object.hasOwn(Object(details), name));
   const simple = Object.entries(plain(twin.properties.reported)).filter(([, value]) => typeof value !== 'object').slice(0, UNDESCRIBED_MAX);
   /** @type {[string, Description][]} */
   const all = Object.keys(described).length ? Object.entries(described) : simple.map(([name]) => [name, {}]);
   return all.length > 0 && h('dl', { class: 'tiles' }, all.sort(([, a], [, b]) => Number(b.list ?? 0) - Number(a.list ?? 0)).map(([name, description]) =>
-    h('div', h('dt', description.title ?? name), h('dd', h('span', shownValue(twin, name, description)), settings(twin, name, description, reload)))));
+    h('div', h('dt', description.title ?? name), h('dd', h('span', shownValue(twin, name, description)), settings(twin, name, description, reload, hasAlarm(name))))));
 }

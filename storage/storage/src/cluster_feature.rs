@@ -114,6 +114,8 @@ impl ClusterFeature {
     pub const CHAIN_EXCEPTIONS: Self = Self::named("chain-exceptions");
     /// Alarms with their own wording, translations, and acknowledgements by link.
     pub const MANAGERS: Self = Self::named("managers");
+    /// Watches, the alarms of binding limits, and the members `maxAge`, `pages` and a step's `during`.
+    pub const LIMITS: Self = Self::named("limits");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");
     /// Group keys and CAs that admit MQTT devices.

@@ -292,6 +292,11 @@ impl Agenda {
             .any(|alarm| alarm.is_open() && alarm.source == AlarmSource::Rule && alarm.name == rule.as_str())
     }
 
+    /// Will a rule open its alarm once its `for` has run out?
+    pub(crate) fn is_about_to_alarm(&self, rule: &DefinitionName) -> bool {
+        self.rules.iter().any(|state| state.name == *rule && state.rearm.unwrap_or(state.phase).is_starting())
+    }
+
     /// The current step of a series.
     pub fn step_of(&self, series: u64) -> Option<Point> {
         self.steps.iter().find(|(number, _)| *number == series).map(|(_, point)| *point)

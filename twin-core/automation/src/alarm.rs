@@ -18,6 +18,9 @@ use crate::record::Note;
 /// The gateway name under which the cluster's own alarms appear in a twin's latest alarms and in event streams.
 pub(crate) const CLUSTER_GATEWAY: &str = "cluster";
 
+/// The name of the default site's alarm about ids that post readings, and have no twin.
+pub const UNKNOWN_DEVICES_ALARM: &str = "unknown-devices";
+
 /// The source that opened an alarm. Apart from an operator, only the source can clear it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlarmSource {
@@ -250,7 +253,7 @@ impl Alarm {
     }
 }
 
-/// Names an open alarm in an operator's request.
+/// Names an alarm in an operator's request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AlarmSelector {
     /// The alarm's name.
@@ -267,13 +270,7 @@ impl AlarmSelector {
     /// # Errors
     /// [`Refusal::Invalid`] if several match.
     pub fn find(&self, alarms: &[Alarm]) -> Result<Option<usize>, Refusal> {
-        let mut found = (0..alarms.len()).filter(|at| {
-            let alarm = &alarms[*at];
-            alarm.is_open()
-                && alarm.name == self.name
-                && self.source.is_none_or(|source| source == alarm.source)
-                && self.number.is_none_or(|number| number == alarm.number)
-        });
+        let mut found = (0..alarms.len()).filter(|at| alarms[*at].is_open() && self.matches(&alarms[*at]));
         match (found.next(), found.next()) {
             (first, None) => Ok(first),
             _ => Err(Refusal::Invalid {
@@ -283,6 +280,18 @@ impl AlarmSelector {
                 ),
             }),
         }
+    }
+
+    /// Finds the ended alarm that takes the note of an acknowledgement: the one with the number, or else the latest.
+    pub fn find_ended<'a>(&self, alarms: &'a [Alarm], action: AlarmAction, note: &Note) -> Option<&'a Alarm> {
+        let is_note = action == AlarmAction::Acknowledge && !note.text.is_empty();
+        alarms.iter().rfind(|alarm| is_note && !alarm.is_open() && self.matches(alarm))
+    }
+
+    fn matches(&self, alarm: &Alarm) -> bool {
+        alarm.name == self.name
+            && self.source.is_none_or(|source| source == alarm.source)
+            && self.number.is_none_or(|number| number == alarm.number)
     }
 }
 

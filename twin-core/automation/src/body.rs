@@ -75,6 +75,11 @@ impl<'a> Body<'a> {
         self.read(name, "a string", Value::as_str)
     }
 
+    /// Reads `true` or `false`.
+    pub fn flag(&self, name: &str) -> Result<Option<bool>, Refusal> {
+        self.read(name, "true or false", |value| if let Value::Bool(flag) = value { Some(*flag) } else { None })
+    }
+
     /// Reads an array of strings.
     pub fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, Refusal> {
         self.read(name, "an array of strings", |value| match value {

@@ -3,16 +3,22 @@
 //! **Invariant:** a pair is watched only if every link of the chain has evidence. An absent value alone is no lapse, so a rule about batteries
 //! says nothing of the devices that have none.
 
+mod limits;
+
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::Severity;
 use twin_core::availability::{DeviceAvailability, UnknownValue};
 use twin_core::ids::{DefinitionName, TwinId};
+use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
 use twin_core::view::Scalar;
 
-use crate::definitions::{Definitions, Rule, Trigger};
-use crate::fields::{Condition, TwinFields, dotted, section_name};
+pub use self::limits::LimitPair;
+use crate::agenda::Agenda;
+use crate::definitions::{Definitions, Rule, Trigger, TwinLimit};
+use crate::evaluator::RuleCondition;
+use crate::fields::{TwinFields, dotted, section_name};
 use crate::limits::{TWIN_SERIES_MAX, UNHEARD_MS_MAX};
 use crate::turn::is_mapped;
 
@@ -25,7 +31,7 @@ pub enum LapseCause {
     Offline,
     /// No gateway serves the device, or for a store rule no agent.
     Unserved,
-    /// The device declares no availability, and has not been heard for too long.
+    /// The device declares no availability, and has not been heard for too long; or a limited value is too old.
     Silent,
     /// The value is faulty, expired, or required and removed.
     Unknown,
@@ -35,13 +41,17 @@ pub enum LapseCause {
     Untagged,
     /// The alarm would reach nobody.
     Unrouted,
+    /// No rule would tell a person of a reading just beyond a binding limit.
+    Unguarded,
+    /// The value is beyond a binding limit, and no rule tells of it.
+    Outside,
     /// A series does not record the value.
     Unrecorded,
 }
 
 impl LapseCause {
     /// All causes, in their order.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Pending,
         Self::Offline,
         Self::Unserved,
@@ -50,6 +60,8 @@ impl LapseCause {
         Self::Unreadable,
         Self::Untagged,
         Self::Unrouted,
+        Self::Unguarded,
+        Self::Outside,
         Self::Unrecorded,
     ];
 
@@ -64,28 +76,41 @@ impl LapseCause {
             Self::Unreadable => "unreadable",
             Self::Untagged => "untagged",
             Self::Unrouted => "unrouted",
+            Self::Unguarded => "unguarded",
+            Self::Outside => "outside",
             Self::Unrecorded => "unrecorded",
         }
     }
 
     fn because(self, reason: impl Into<String>) -> Lapse {
-        Lapse { cause: self, reason: reason.into() }
+        Lapse { cause: self, reason: reason.into(), delay_ms: None }
     }
 }
 
 /// The reason why a pair is not watched.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lapse {
     /// The first link without evidence.
     pub cause: LapseCause,
     /// The details, for people.
     pub reason: String,
+    /// The wait for the lapse's alarm, if it is not that of its cause.
+    pub delay_ms: Option<u64>,
 }
 
-/// An alarm rule or a series that applies to a twin.
+impl Lapse {
+    /// The delay of a lapse that is only displayed.
+    pub const NEVER: u64 = u64::MAX;
+
+    fn after(self, delay_ms: u64) -> Self {
+        Self { delay_ms: Some(delay_ms), ..self }
+    }
+}
+
+/// An alarm rule, a series or one side of a binding limit that applies to a twin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoveragePair {
-    /// The name of the rule or series.
+    /// The name of the rule or series, or of the limit's template.
     pub name: DefinitionName,
     /// The alarm's severity; `None` for a series.
     pub severity: Option<Severity>,
@@ -93,12 +118,34 @@ pub struct CoveragePair {
     pub values: Vec<Path>,
     /// `None`: the pair is watched.
     pub lapse: Option<Lapse>,
+    /// Set for a limit.
+    pub limit: Option<LimitPair>,
 }
 
 impl CoveragePair {
     /// The cause of the lapse.
     pub fn cause(&self) -> Option<LapseCause> {
         self.lapse.as_ref().map(|lapse| lapse.cause)
+    }
+
+    /// Is this the pair of a rule?
+    pub const fn is_of_rule(&self) -> bool {
+        self.severity.is_some() && self.limit.is_none()
+    }
+
+    /// Are both the pairs of the same side of one property's limit?
+    pub fn is_same_limit(&self, other: &Self) -> bool {
+        let side = |pair: &Self| pair.limit.as_ref().map(|limit| limit.side);
+        side(self).is_some() && side(self) == side(other) && self.values == other.values
+    }
+
+    /// The kind's name in the API.
+    pub const fn kind(&self) -> &'static str {
+        match (&self.limit, self.severity) {
+            (Some(_), _) => "limit",
+            (None, Some(_)) => "rule",
+            (None, None) => "series",
+        }
     }
 }
 
@@ -113,6 +160,17 @@ pub enum DeviceLink {
     Detached,
     /// The device's gateway was removed, or no longer serves it.
     Abandoned,
+    /// The device's credentials are disabled.
+    Disabled,
+}
+
+/// The time of an audit.
+#[derive(Clone, Copy, Debug)]
+pub struct AuditClock {
+    /// The node's wall clock.
+    pub now: WallTime,
+    /// The factor by which a simulation shortens `maxAge`.
+    pub speedup: u64,
 }
 
 /// The facts about a twin that are not in its fields. Each is asked for only if it matters.
@@ -125,13 +183,19 @@ pub trait CoverageFacts {
     fn link(&self) -> DeviceLink;
     /// Is the device's gateway an agent, which runs store rules?
     fn has_agent(&self) -> bool;
-    /// Has the series with this number a current step for the twin?
-    fn has_step(&self, series: u64) -> bool;
+    /// The twin's agenda; `None`: it is unreadable.
+    fn agenda(&self) -> Option<&Agenda>;
+
+    /// `None` in a preview, which judges neither the age of values nor whether they are within their limits.
+    fn clock(&self) -> Option<AuditClock>;
+
+    /// The present offset of the site's time zone from UTC; `None`: the site has no zone.
+    fn utc_offset_s(&self) -> Option<i32>;
     /// The reason why an alarm of the twin would reach nobody.
     fn route_fault(&self, alarm: &str, severity: Severity) -> Option<&'static str>;
 }
 
-/// Judges the alarm rules and the series that apply to a twin.
+/// Judges the alarm rules, the binding limits and the series that apply to a twin.
 pub fn coverage(
     definitions: &Definitions,
     id: &TwinId,
@@ -141,12 +205,22 @@ pub fn coverage(
     if id.is_move_placeholder() {
         return Vec::new();
     }
-    let subject = Subject { definitions, id, twin, facts };
+    let subject = Subject { definitions, id, twin, facts, limits: definitions.binding_limits(twin) };
     let rules = definitions.rules.iter().filter(|rule| rule.is_audited());
-    let (selecting, others): (Vec<&Rule>, Vec<&Rule>) = rules.partition(|rule| rule.selects(twin));
+    let selects = |rule: &&Rule| !(rule.is_of_watch() && subject.limits.is_empty()) && rule.selects(twin);
+    let (selecting, others): (Vec<&Rule>, Vec<&Rule>) = rules.partition(selects);
     let mut pairs: Vec<_> = selecting.into_iter().filter_map(|rule| subject.rule_pair(rule)).collect();
     pairs.extend(subject.untagged_pairs(others, &pairs));
+    pairs.extend(subject.limit_pairs(&pairs));
+    if subject.is_removed(&pairs) {
+        return Vec::new();
+    }
     pairs.extend(subject.series_pairs());
+
+    let pending = pairs.iter_mut().filter_map(|pair| pair.lapse.as_mut());
+    for lapse in pending.filter(|lapse| lapse.cause == LapseCause::Pending && definitions.has_limits) {
+        lapse.delay_ms = subject.pending_delay_ms();
+    }
     pairs
 }
 
@@ -155,6 +229,7 @@ struct Subject<'a> {
     id: &'a TwinId,
     twin: TwinFields<'a>,
     facts: &'a dyn CoverageFacts,
+    limits: Vec<TwinLimit<'a>>,
 }
 
 impl Subject<'_> {
@@ -170,19 +245,36 @@ impl Subject<'_> {
         self.value(path).is_some() || self.unknown(path).is_some()
     }
 
+    fn is_valid(&self, path: &Path) -> bool {
+        self.unknown(path).is_none() && self.value(path).is_some()
+    }
+
     fn was_recorded(&self, path: &Path) -> bool {
         let mut series = self.definitions.series.iter();
+        let has_step = |number| self.facts.agenda().is_none_or(|agenda| agenda.step_of(number).is_some());
         series.any(|series| {
-            series.path == *path && series.selector.selects(self.twin) && self.facts.has_step(series.number)
+            series.path == *path
+                && series.selects(self.twin)
+                && self.facts.unheard_ms().is_some()
+                && has_step(series.number)
         })
     }
 
     fn is_required(&self, rule: &Rule, path: &Path) -> bool {
         let mut series = self.definitions.series.iter().filter(|series| series.path == *path);
         rule.required == Some(true)
-            || series.any(|series| series.selector.is_some() && series.selector.selects(self.twin))
+            || series.any(|series| series.is_meant_for(self.twin))
             || self.definitions.maps_property(self.id, self.twin, path)
             || self.was_recorded(path)
+    }
+
+    /// Has the device been left without a gateway on purpose, by the removal of its row?
+    fn is_removed(&self, pairs: &[CoveragePair]) -> bool {
+        self.definitions.has_limits
+            && pairs.iter().any(|pair| pair.lapse.is_some())
+            && self.twin.applied("isRemoved").is_some()
+            && (self.facts.unheard_ms().is_none()
+                || self.device_lapse(false, &[]).is_some_and(|lapse| lapse.cause <= LapseCause::Unserved))
     }
 
     /// `None`: the rule does not apply.
@@ -190,7 +282,7 @@ impl Subject<'_> {
         // Each value is looked up once, since that takes most of an audit's time.
         let mut lacking = Vec::new();
         let values = values_of(rule, |path| {
-            let is_valid = self.unknown(path).is_none() && self.value(path).is_some();
+            let is_valid = self.is_valid(path);
             let is_lacking = !is_valid && (self.unknown(path).is_some() || self.is_required(rule, path));
             lacking.extend(is_lacking.then(|| path.clone()));
             is_valid || is_lacking
@@ -198,25 +290,32 @@ impl Subject<'_> {
         if values.is_empty() {
             return None;
         }
-        let lapse = if self.facts.unheard_ms().is_none() {
-            Some(LapseCause::Pending.because("the device has never been heard"))
-        } else if let Some(path) = lacking.iter().find(|path| self.unknown(path).is_none() && !self.was_recorded(path))
-        {
-            Some(LapseCause::Pending.because(format!("the device has not reported {}", dotted(path))))
-        } else {
-            self.device_lapse(rule, &values)
-                .or_else(|| self.value_lapse(rule, &values, lacking.first()))
-                .or_else(|| self.route_lapse(rule))
-        };
-        Some(CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse })
+        let lapse = self
+            .pending_lapse(&lacking)
+            .or_else(|| self.device_lapse(rule.runs_in_store, &values))
+            .or_else(|| self.unknown_lapse(lacking.first()))
+            .or_else(|| self.condition_lapse(rule, &values))
+            .or_else(|| self.route_lapse(rule));
+        Some(CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse, limit: None })
     }
 
-    fn device_lapse(&self, rule: &Rule, values: &[Path]) -> Option<Lapse> {
+    /// `lacking` are the values that the twin should have, and has not.
+    fn pending_lapse(&self, lacking: &[Path]) -> Option<Lapse> {
+        if self.facts.unheard_ms().is_none() {
+            return Some(LapseCause::Pending.because("the device has never been heard"));
+        }
+
+        let path = lacking.iter().find(|path| self.unknown(path).is_none() && !self.was_recorded(path))?;
+        Some(LapseCause::Pending.because(format!("the device has not reported {}", dotted(path))))
+    }
+
+    fn device_lapse(&self, runs_in_store: bool, values: &[Path]) -> Option<Lapse> {
         let declared = self.facts.availability();
         let map = || self.definitions.templates[self.definitions.messages_of(self.id, self.twin)?].messages.as_ref();
         let is_fed = || map().is_some();
         let is_unmapped = |path: &Path| !path.is_root() && map().is_some_and(|map| !is_mapped(&map.values, path));
         Some(match self.facts.link() {
+            DeviceLink::Disabled => LapseCause::Unserved.because("the device is disabled"),
             _ if declared.is_offline() => {
                 LapseCause::Offline.because(format!("the device is offline: {}", declared.reason))
             }
@@ -228,7 +327,7 @@ impl Subject<'_> {
             }
             DeviceLink::Abandoned => LapseCause::Unserved.because("no gateway serves the device"),
             DeviceLink::Offline => LapseCause::Offline.because("the device or its gateway is disconnected"),
-            _ if rule.runs_in_store && !self.facts.has_agent() => {
+            _ if runs_in_store && !self.facts.has_agent() => {
                 LapseCause::Unserved.because("the rule runs in the store, and no agent serves the device")
             }
             // A template's `expect` decides for a device that has left on purpose.
@@ -244,17 +343,25 @@ impl Subject<'_> {
             Trigger::Silence { for_ms } if rule.has_alarm() && rule.selects(self.twin) => Some(for_ms),
             _ => None,
         });
-        self.facts.unheard_ms() > Some(limits.min().unwrap_or(UNHEARD_MS_MAX))
+        let max_ages = self.limits.iter().filter_map(|limit| limit.max_age_ms());
+        self.facts.unheard_ms() > Some(limits.min().unwrap_or_else(|| max_ages.fold(UNHEARD_MS_MAX, u64::max)))
     }
 
-    fn value_lapse(&self, rule: &Rule, values: &[Path], lacking: Option<&Path>) -> Option<Lapse> {
+    fn unknown_lapse(&self, lacking: Option<&Path>) -> Option<Lapse> {
+        let why = self.unknown(lacking?).map_or("the value was removed", |value| &value.reason);
+        Some(LapseCause::Unknown.because(format!("{} is unknown: {why}", dotted(lacking?))))
+    }
+
+    fn condition_lapse(&self, rule: &Rule, values: &[Path]) -> Option<Lapse> {
         let Trigger::Condition { when, until, .. } = &rule.trigger else { return None };
-        if let Some(path) = lacking {
-            let why = self.unknown(path).map_or("the value was removed", |value| &value.reason);
-            return Some(LapseCause::Unknown.because(format!("{} is unknown: {why}", dotted(path))));
+        if let Some(threshold) = rule.threshold() {
+            let limit = threshold.limit(self.twin)?;
+            let tag_fault = || limit.tag_fault(threshold.side, self.twin);
+            return self.reading_lapse(limit).or_else(|| Some(LapseCause::Unreadable.because(tag_fault()?)));
         }
+
         // An `until` that reads another value, such as a defrost's, holds the rule back on purpose.
-        let is_reversed = |until: &Condition| {
+        let is_reversed = |until: &RuleCondition| {
             let mut read = until.paths().filter(|(kind, _)| *kind == SectionKind::Reported).peekable();
             read.peek().is_some() && read.all(|(_, path)| values.contains(path)) && until.holds(self.twin)
         };
@@ -269,7 +376,7 @@ impl Subject<'_> {
     }
 
     /// Names the first missing operand, or else the types of all.
-    fn why_unreadable(&self, when: &Condition) -> String {
+    fn why_unreadable(&self, when: &RuleCondition) -> String {
         let describe = |(kind, path): (SectionKind, &Path)| {
             format!("{}.{} is {}", section_name(kind), dotted(path), type_name(self.twin.section(kind, path)))
         };
@@ -298,14 +405,22 @@ impl Subject<'_> {
             rule.selects(TwinFields::Live(twin)).then(|| {
                 let lapse =
                     LapseCause::Untagged.because("the twin lacks the tags that its template gives to new twins");
-                CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse: Some(lapse) }
+                CoveragePair {
+                    name: rule.name.clone(),
+                    severity: rule.severity,
+                    values,
+                    lapse: Some(lapse),
+                    limit: None,
+                }
             })
         };
-        others.into_iter().filter_map(pair).collect()
+        // Only a template's `where` can make its watch depend on tags.
+        let reads_tags = |rule: &&Rule| rule.threshold().is_none_or(|threshold| threshold.property.reads_tags());
+        others.into_iter().filter(reads_tags).filter_map(pair).collect()
     }
 
     fn series_pairs(&self) -> Vec<CoveragePair> {
-        let selected = self.definitions.series.iter().filter(|series| series.selector.selects(self.twin));
+        let selected = self.definitions.series.iter().filter(|series| series.selects(self.twin));
         let pairs = selected.enumerate().filter(|(_, series)| self.measures(&series.path)).map(|(at, series)| {
             let reason = match self.value(&series.path) {
                 _ if at >= TWIN_SERIES_MAX => {
@@ -317,7 +432,13 @@ impl Subject<'_> {
                 _ => None,
             };
             let lapse = reason.map(|reason| LapseCause::Unrecorded.because(reason));
-            CoveragePair { name: series.name.clone(), severity: None, values: vec![series.path.clone()], lapse }
+            CoveragePair {
+                name: series.name.clone(),
+                severity: None,
+                values: vec![series.path.clone()],
+                lapse,
+                limit: None,
+            }
         });
         pairs.collect()
     }

@@ -23,6 +23,8 @@ pub enum Ending {
     Superseded,
     /// The alarm was reported after the fact, and nothing follows its cause.
     Past,
+    /// The alarm's own cause is gone, but its value is beyond a binding limit.
+    Outside,
 }
 
 impl Ending {
@@ -37,6 +39,7 @@ impl Ending {
             Self::DeviceGone => "device-gone",
             Self::Superseded => "superseded",
             Self::Past => "past",
+            Self::Outside => "outside",
         }
     }
 
@@ -51,6 +54,7 @@ impl Ending {
             Some(Self::DeviceGone) => "The device was replaced, moved or deleted. The cause of the alarm may remain.",
             Some(Self::Superseded) => "Another alarm has replaced this one. Its cause may remain.",
             Some(Self::Past) => "The alarm was reported after the fact. Its cause may remain.",
+            Some(Self::Outside) => "The value is still beyond its limit.",
             None => "The reason for the end is unknown. The cause of the alarm may remain.",
         })
     }

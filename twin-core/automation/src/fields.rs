@@ -16,6 +16,7 @@ use twin_query::{FieldSource, ParsedQuery, SectionPart, TwinField};
 
 use crate::body::Body;
 use crate::body::invalid;
+use crate::definitions::APPLIED_TAG;
 use crate::store::lookup;
 
 /// The fields of a twin, or of a site without a twin.
@@ -62,6 +63,20 @@ impl<'a> TwinFields<'a> {
             Self::Stored(_, rows) => rows.site().ok()?.parse().ok(),
             Self::Site(site) | Self::Local(LocalFields { site, .. }) => site.parse().ok(),
         }
+    }
+
+    pub(crate) fn id_and_site(self) -> Option<(&'a str, &'a str)> {
+        match self {
+            Self::Live(twin) => Some((twin.id().as_str(), twin.site()?.as_str())),
+            Self::Stored(id, rows) => Some((id, rows.site().ok()?)),
+            Self::Local(local) => Some((local.twin, local.site)),
+            Self::Site(_) => None,
+        }
+    }
+
+    /// A member of the tag in which `twinctl config apply` keeps its state.
+    pub fn applied(self, member: &str) -> Option<Scalar<'a>> {
+        self.section(SectionKind::Tags, &Path::from_keys([APPLIED_TAG, member]))
     }
 
     /// The twin's tags.
@@ -147,6 +162,26 @@ impl FieldSource for WithSiteTags<'_> {
     }
 }
 
+/// A twin's fields with one number in place of all reported values.
+struct WithReading<'a>(TwinFields<'a>, &'a Path, f64);
+
+impl FieldSource for WithReading<'_> {
+    type Error = Infallible;
+
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+        match field {
+            TwinField::Section(SectionKind::Reported, SectionPart::Value(path)) => {
+                Ok((path == self.1).then_some(Scalar::Float(self.2)))
+            }
+            field => self.0.scalar(field),
+        }
+    }
+
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+        Ok(self.scalar(field)?.and_then(Scalar::to_value))
+    }
+}
+
 /// A group of sites: a condition over `site` and `site.tags`.
 #[derive(Clone, Debug)]
 pub struct SiteCondition(ParsedQuery);
@@ -210,6 +245,12 @@ impl Condition {
             return truth;
         }
         let Ok(truth) = self.0.truth(&fields);
+        truth
+    }
+
+    /// Evaluates the condition as if the twin had reported only this number.
+    pub(crate) fn truth_with(&self, fields: TwinFields<'_>, path: &Path, value: f64) -> Option<bool> {
+        let Ok(truth) = self.0.truth(&WithReading(fields, path, value));
         truth
     }
 

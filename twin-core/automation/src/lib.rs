@@ -25,6 +25,8 @@
 //! - **An unknown value neither resets a rule's timer nor ends the rule** (`phase`).
 //! - **No all-clear is false.** A rule's alarm ends as recovered only under the limits under which the rule last held
 //!   (`evaluator::limits`).
+//! - **Coverage takes its intent from a template's limit**, and never from the rules that it checks (`coverage::limits`).
+//!   A watch is lowered into ordinary rules, so there is one evaluator (`definitions::template::watch`).
 //! - **The past stays as it was.** A deletion, replacement or retag stores a departure in the same entry (`departures`
 //!   in `twin-automation-engine`), and each moment of a twin id belongs to one place (`places`).
 
@@ -52,19 +54,22 @@ mod time;
 mod turn;
 
 pub use agenda::Agenda;
-pub use alarm::{Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Audience, Stamp, open_device_alarms};
+pub use alarm::{
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Audience, Stamp, UNKNOWN_DEVICES_ALARM,
+    open_device_alarms,
+};
 pub use behaviour::{
     Activation, BehaviourCause, BehaviourOutput, Call, CallCompletion, CallerKind, CauseKind, Completion, Invocation,
     KeptCall, MailItem, Message, MessageOrigin, MethodOutcome, OutputAlarm, OutputMessage, TwinSnapshot,
 };
 pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
-pub use coverage::{CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, coverage};
+pub use coverage::{AuditClock, CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, LimitPair, coverage};
 pub use definitions::{
     APPLIED_TAG, Admission, AlarmWords, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
     FILTER_CODE_PREFIX, InitialValues, LimitHistory, LimitTag, MessageMap, OwnLimits, PAUSED_BY_BACKUP,
-    PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
-    TemplateWords, TwinDescription,
+    PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Schedule, Side, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls,
+    StoredDefinition, TemplateWords, TwinDescription,
 };
 pub use departure::{Departure, FormerEffects, FormerReading, Predecessor};
 pub use ending::Ending;

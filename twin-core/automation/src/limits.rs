@@ -306,3 +306,36 @@ const WATCH_BYTES: usize = 2 * DEVICE_ENTRIES_MAX * (POINTER_BYTES_MAX + 95) + U
 
 /// Silence after which a device without availability and without a `silentFor` rule is not watched: a daily report, and an hour to spare.
 pub const UNHEARD_MS_MAX: u64 = 25 * 3_600_000;
+
+/// Highest maximum, in °C, with which a temperature's limit binds without a watch. Cold rooms lie below it, and thermostats above.
+pub(crate) const COLD_CELSIUS_MAX: f64 = 15.0;
+
+/// Readings, in °C, that a watch takes for real by default. The error codes of probes, such as -127 and 85, lie outside.
+pub(crate) const PLAUSIBLE_CELSIUS: std::ops::RangeInclusive<f64> = -45.0..=75.0;
+
+/// Degrees beyond a limit that are plausible in any case.
+pub(crate) const PLAUSIBLE_MARGIN_CELSIUS: f64 = 25.0;
+
+/// Default delay of a watch: longer than a defrost's peak or a delivery.
+pub(crate) const WATCH_DELAY_MS: u64 = 15 * MINUTE_MS;
+
+/// Longest `for` of a watch, or of a rule that counts as a limit's guard. It is also the delay of the lapse `outside`.
+pub const GUARD_DELAY_MS_MAX: u64 = 120 * MINUTE_MS;
+
+/// Default `maxAge`: two intervals of an hourly sensor.
+pub const MAX_AGE_MS: u64 = 120 * MINUTE_MS;
+
+/// Values that `maxAge` may have.
+pub(crate) const MAX_AGES_MS: std::ops::RangeInclusive<u64> = SILENCE_MS_MIN..=DURATION_MS_MAX;
+
+/// Default wait from a value's expiry to its alarm. An hourly sensor reports within it, after an outage or a restore.
+pub(crate) const SILENT_VALUE_DELAY_MS: u64 = 75 * MINUTE_MS;
+
+/// Time for which a twin with a binding limit may wait for its device, if no table lists it. It may be a spare.
+pub(crate) const UNLISTED_PENDING_MS: u64 = 14 * DAY_MS;
+
+/// Time for which the series of a watch keeps its points: a year, and the time until the inspection.
+pub(crate) const WATCH_KEEP_MS: u64 = 400 * DAY_MS;
+
+/// Longest step of an existing series that a watch adopts: half of the default `maxAge`.
+pub(crate) const WATCH_STEP_MS_MAX: u64 = MAX_AGE_MS / 2;

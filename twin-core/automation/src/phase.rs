@@ -148,6 +148,11 @@ impl RulePhase {
         self.since.is_some() || self.is_flapping()
     }
 
+    /// Is the `for` of an inactive rule running, and not waiting for a value?
+    pub(crate) const fn is_starting(&self) -> bool {
+        !self.is_active && self.since.is_some() && !self.is_held
+    }
+
     /// Is there nothing to remember any more?
     pub(crate) fn is_idle(&self, now: SiteTime) -> bool {
         !self.is_active && self.since.is_none() && !self.is_in_window(now)

@@ -49,8 +49,12 @@ impl IdPattern {
 
     /// Does the id of a twin in this site match?
     pub fn matches(&self, id: &str, site: &str) -> bool {
-        let (before, after) = self.in_site(site);
-        id.strip_prefix(&before).is_some_and(|rest| after.map_or(rest.is_empty(), |after| rest.ends_with(&after)))
+        let (before, after) = self.0.split_once('*').map_or((&*self.0, None), |(before, after)| (before, Some(after)));
+        let Some(rest) = parts(before, site).into_iter().try_fold(id, str::strip_prefix) else { return false };
+
+        after.map_or(rest.is_empty(), |after| {
+            parts(after, site).into_iter().try_rfold(rest, str::strip_suffix).is_some()
+        })
     }
 
     /// The other sites for which the id also matches, and whose id is at least as long as `site`'s. For example,
@@ -88,6 +92,11 @@ impl IdPattern {
         let literals = self.0.split('*').flat_map(|part| part.split(SITE));
         format!("CONTAINS(deviceId, {})", quoted(literals.max_by_key(|literal| literal.len()).unwrap_or_default()))
     }
+}
+
+/// The text before `{site}`, the site, and the text after it.
+fn parts<'a>(text: &'a str, site: &'a str) -> [&'a str; 3] {
+    text.split_once(SITE).map_or([text, "", ""], |(before, after)| [before, site, after])
 }
 
 /// Can a template with this id pattern (or without a pattern) select the twin? Never true for the placeholder of a

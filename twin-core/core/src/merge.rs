@@ -84,7 +84,8 @@ pub fn ops_of_patch(patch: Value) -> Vec<Op> {
     ops_of_patch_at(&Path::root(), patch)
 }
 
-pub(crate) fn ops_of_patch_at(at: &Path, patch: Value) -> Vec<Op> {
+/// Like [`ops_of_patch`], for a patch of the value at a path.
+pub fn ops_of_patch_at(at: &Path, patch: Value) -> Vec<Op> {
     let mut ops = Vec::new();
     match patch {
         Value::Object(mut members) => {

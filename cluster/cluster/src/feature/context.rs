@@ -144,6 +144,11 @@ impl FeatureContext {
         supervise(driver, wake, &self.cell.node.tasks).await;
     }
 
+    /// Do all nodes support a feature? Unlike [`Self::require`], this records nothing.
+    pub fn supports(&self, feature: ClusterFeature) -> Result<bool, Refusal> {
+        Ok(self.cell.node.registry.node_table().node_lacking(feature)?.is_none())
+    }
+
     /// Checks that all nodes support a feature, before its rows are written. Records the first use of a named feature in the registry.
     #[boxed_future]
     pub async fn require(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
@@ -302,6 +307,11 @@ impl FeatureContext {
     /// stores that flag.
     pub fn is_born_with_coverage(&self) -> Result<bool, Refusal> {
         Ok(self.cell.directory.cluster()?.is_born_with_coverage)
+    }
+
+    /// Like [`Self::is_born_with_coverage`], for the feature `limits`.
+    pub fn is_born_with_limits(&self) -> Result<bool, Refusal> {
+        Ok(self.cell.directory.cluster()?.is_born_with_limits)
     }
 
     /// See [`crate::RegistryHandle::backup_history`].

@@ -363,6 +363,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         backups: crate::BackupHistory::default(),
         balances: false,
         preferred: None,
+        is_born_with_limits: true,
     }
 }
 

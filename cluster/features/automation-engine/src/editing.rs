@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use twin_automation::{Coverage, Definitions, Rule, Sink};
+use twin_automation::{Coverage, Definitions, Rule, Sink, invalid};
 use twin_automation::{
     DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
 };
@@ -90,11 +90,19 @@ impl Automation {
             Ok::<_, Refusal>(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
         if let Some(set) = draft {
-            return Ok(put(set)?);
+            let mut next = set.clone();
+            let outcome = put(&mut next)?;
+            next.enable_coverage(self.coverage_for(&next, &outcome.definition)?);
+            *set = next;
+            return Ok(outcome);
         }
         // Tried first: an invalid request must not close the way back to an earlier release.
         let mut set = self.definitions().await?;
         let tried = put(&mut set)?;
+        let coverage = self.coverage_for(&set, &tried.definition)?;
+        if tried.definition.needs_limits() || coverage == Coverage::Limits {
+            self.cell.require(ClusterFeature::LIMITS).await?;
+        }
         if kind == DefinitionKind::Sink && SinkFormat::of(&tried.definition.body)? == SinkFormat::Heartbeat {
             self.cell.require(ClusterFeature::HEARTBEAT).await?;
         }
@@ -108,7 +116,7 @@ impl Automation {
         if tried.definition.has_member("run") {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;
         }
-        if tried.definition.has_member("required") {
+        if tried.definition.has_member("required") || coverage != Coverage::Off {
             self.cell.require(ClusterFeature::COVERAGE).await?;
         }
         if tried.definition.has_member("create") {
@@ -123,7 +131,7 @@ impl Automation {
         if tried.definition.has_member("except") {
             self.cell.require(ClusterFeature::POLICY_EXCEPT).await?;
         }
-        if tried.definition.uses_blocks() {
+        if tried.definition.uses_blocks() || tried.definition.has_watch() {
             self.cell.require(ClusterFeature::RECORD).await?;
             self.cell.require(ClusterFeature::SERIES_BLOCKS).await?;
         }
@@ -146,11 +154,10 @@ impl Automation {
             self.cell.require(SINK_TLS).await?;
         }
         self.cell.require(ClusterFeature::AUTOMATION).await?;
-        let starts_coverage = kind == DefinitionKind::Rule && self.may_start_coverage(&set).await?;
         let outcome = self
             .edit(|set| {
                 let outcome = put(set)?;
-                set.enable_coverage(if starts_coverage { Coverage::Automatic } else { Coverage::Off });
+                set.enable_coverage(coverage);
                 Ok(outcome)
             })
             .await?;
@@ -160,35 +167,52 @@ impl Automation {
         Ok(outcome)
     }
 
-    /// Turns on the expiry of values, the alarms of late readings, and those of directly connected devices.
-    pub async fn enable_coverage(&self) -> Result<(), FeatureError> {
+    /// The highest level of coverage that all nodes support.
+    pub fn possible_coverage(&self) -> Result<Coverage, Refusal> {
+        Ok(if self.cell.supports(ClusterFeature::LIMITS)? { Coverage::Limits } else { Coverage::Explicit })
+    }
+
+    /// Turns coverage on, and with it the alarms of binding limits unless a node is too old for them. Returns the level.
+    pub async fn enable_coverage(&self) -> Result<Coverage, FeatureError> {
+        let coverage = self.possible_coverage()?;
         self.cell.require(ClusterFeature::AUTOMATION).await?;
         self.cell.require(ClusterFeature::COVERAGE).await?;
+        if coverage == Coverage::Limits {
+            self.cell.require(ClusterFeature::LIMITS).await?;
+        }
+
         let enable = |set: &mut DefinitionSet| {
-            set.enable_coverage(Coverage::Explicit);
-            Ok(())
+            set.enable_coverage(coverage);
+            Ok(set.coverage)
         };
         Ok(self.edit(enable).await?)
     }
 
-    /// Is this a new cluster with an alarm rule? A node that is too old for coverage refuses no rule.
-    async fn may_start_coverage(&self, set: &DefinitionSet) -> Result<bool, Refusal> {
-        let is_due = set.coverage == Coverage::Off
-            && self.cell.is_born_with_coverage()?
-            && Definitions::compile(set)?.rules.iter().any(Rule::has_alarm);
-        if !is_due {
-            return Ok(false);
+    /// The coverage that begins with a definition: a new cluster's first alarm rule or binding limit. Refuses a watch without it.
+    fn coverage_for(&self, set: &DefinitionSet, put: &StoredDefinition) -> Result<Coverage, Refusal> {
+        let mut coverage = Coverage::Off;
+
+        if set.coverage == Coverage::Off && matches!(put.kind, DefinitionKind::Rule | DefinitionKind::Template) {
+            let definitions = Definitions::compile(set)?;
+            let has_alarm = definitions.rules.iter().any(Rule::has_alarm);
+            if self.cell.is_born_with_limits()? && self.cell.supports(ClusterFeature::LIMITS)? {
+                coverage = if has_alarm || definitions.has_binding_limit() { Coverage::Limits } else { coverage };
+            } else if has_alarm && self.cell.is_born_with_coverage()? && self.cell.supports(ClusterFeature::COVERAGE)? {
+                coverage = Coverage::Automatic;
+            }
         }
-        match self.cell.require(ClusterFeature::COVERAGE).await {
-            Ok(()) => Ok(true),
-            Err(FeatureError::NodesTooOld { .. }) => Ok(false),
-            Err(FeatureError::Refusal(refusal)) => Err(refusal),
+
+        if put.has_watch() && set.coverage.max(coverage) < Coverage::Limits {
+            let message = "a watch needs limits to be enabled: upgrade all nodes, and run `twinctl coverage enable`";
+            return Err(invalid("/properties", message));
         }
+        Ok(coverage)
     }
 
     /// Removes a definition. Returns whether it existed.
     pub async fn remove(&self, kind: DefinitionKind, name: &DefinitionName) -> Result<bool, Refusal> {
-        Ok(self.definitions().await?.get(kind, name).is_some() && self.edit(|set| Ok(set.remove(kind, name))).await?)
+        let remove = |set: &mut DefinitionSet| set.check_removal(kind, name).map(|()| set.remove(kind, name));
+        Ok(self.definitions().await?.get(kind, name).is_some() && self.edit(remove).await?)
     }
 
     /// Resumes a paused sink, and retries its failed deliveries at once. Returns whether it exists.

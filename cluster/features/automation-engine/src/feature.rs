@@ -106,6 +106,7 @@ impl Feature for Automation {
         ClusterFeature::TEMPLATE_CREATE,
         ClusterFeature::CHAIN_EXCEPTIONS,
         ClusterFeature::MANAGERS,
+        ClusterFeature::LIMITS,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

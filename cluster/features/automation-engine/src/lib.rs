@@ -82,7 +82,7 @@ pub use editing::{Draft, PutOutcome};
 pub use feature::Automation;
 pub use findings::GatewayFinding;
 pub use keys::{each as each_row, sites_with, twin_of_alarm};
-pub use outages::outage_alarm_name;
+pub use outages::{details_naming, outage_alarm_name};
 pub use preview::{RulePreview, has_agent};
 pub use queues::QueueProgress;
 pub use report::{DeviceReport, Gap, GapCause, Report, ReportRequest};

@@ -43,7 +43,7 @@ impl Outage {
 }
 
 /// Adds a list to an alarm's details, with as many of the names as fit.
-pub(crate) fn details_naming<'a>(mut members: Members, key: &str, names: impl Iterator<Item = &'a str>) -> Value {
+pub fn details_naming<'a>(mut members: Members, key: &str, names: impl Iterator<Item = &'a str>) -> Value {
     members.insert(key.into(), Value::Array(Vec::new()));
     let mut bytes = compact_len(&Value::Object(members.clone()));
     let fitting = names.take_while(|name| {

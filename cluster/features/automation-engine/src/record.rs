@@ -45,9 +45,9 @@ fn notes_in(row: Option<RecordRow>) -> Vec<Note> {
     if let Some(RecordRow { entry: RecordEntry::Notes(notes), .. }) = row { notes } else { Vec::new() }
 }
 
-/// Adds the notes that have a text to an alarm. Only an alarm on which somebody has acted is looked up.
+/// Adds the notes that have a text to an alarm. An open alarm has none until it is acknowledged.
 fn add_notes(mut alarm: Alarm, read: impl FnOnce(&Alarm) -> Option<RecordRow>) -> Alarm {
-    if alarm.acknowledged.is_some() || alarm.cleared.as_ref().is_some_and(|stamp| stamp.by.is_some()) {
+    if alarm.acknowledged.is_some() || !alarm.is_open() {
         alarm.notes = notes_in(read(&alarm));
         alarm.notes.retain(|note| !note.text.is_empty());
     }

@@ -125,7 +125,11 @@ impl Batch<'_> {
         note: Note,
     ) -> Result<Option<Alarm>, Refusal> {
         let mut row = self.site_alarms(site);
-        let Some(at) = selector.find(&row.alarms)? else { return Ok(None) };
+        let Some(at) = selector.find(&row.alarms)? else {
+            let ended = selector.find_ended(&row.alarms, action, &note).cloned();
+            return Ok(ended.inspect(|alarm| self.record_note(site, None, alarm, note)));
+        };
+
         let definitions = self.runtime.definitions();
         let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
         let is_action = action == AlarmAction::Clear || row.alarms[at].takes_stamp(&stamp, &definitions);

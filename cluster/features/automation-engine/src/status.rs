@@ -53,6 +53,8 @@ record! {
         pub idle_policies: BTreeSet<DefinitionName>,
         /// Names the unacknowledged alarm of a lapse, if one has no route to a person.
         pub unheard: Option<String>,
+        /// The weaknesses of binding limits, each with its template.
+        pub limit_warnings: BTreeSet<(DefinitionName, String)> = BTreeSet::new(),
     }
 }
 

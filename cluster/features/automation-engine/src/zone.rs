@@ -81,7 +81,8 @@ impl SiteZone {
         86_400 % step_s == 0 && self.offsets(now).iter().all(|(_, offset_s)| i64::from(*offset_s) % step_s == 0)
     }
 
-    pub(crate) fn offset_s(&self, at: WallTime) -> i32 {
+    /// The offset from UTC at a time, in seconds.
+    pub fn offset_s(&self, at: WallTime) -> i32 {
         self.0.to_offset(timestamp(at)).seconds()
     }
 

@@ -1,6 +1,6 @@
 //! Finds the twins that are not watched: counted for all of a cell's sites, or listed for one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use twin_consensus::LeaderEpoch;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::site::SiteProfile;
 use twin_storage::families::{Family, site_twin, twin_head};
 
 use crate::evidence::{Auditor, Evidence, Sites, TWIN_ROWS, TwinCoverage};
@@ -40,14 +41,15 @@ pub(crate) struct AuditedSite {
     pub(crate) lapses: Arc<SiteLapses>,
     /// The site's incarnation and epoch when the pass began.
     pub(crate) placement: (u64, u64),
-    /// The site has had a connection or a message.
+    /// The site has opened, or has had a connection or a message.
     is_installed: bool,
 }
 
 impl AuditedSite {
-    fn new(site: &SiteView) -> Self {
-        let is_installed =
-            site.gateways.iter().any(|gateway| gateway.has_connected && gateway.name.as_str() != MQTT_GATEWAY);
+    /// `has_opened`: the site's day `opens` has come.
+    fn new(site: &SiteView, has_opened: bool) -> Self {
+        let is_installed = has_opened
+            || site.gateways.iter().any(|gateway| gateway.has_connected && gateway.name.as_str() != MQTT_GATEWAY);
         Self { lapses: Arc::default(), placement: (site.incarnation, site.epoch), is_installed }
     }
 
@@ -64,10 +66,14 @@ impl AuditedSite {
 impl CellAudit {
     fn add(&mut self, auditor: &Auditor, twin: &Evidence<'_>) {
         let mut pairs = twin.pairs();
-        let AuditStatus { has_devices, idle_rules, idle_policies, .. } = &mut self.status;
+        let AuditStatus { has_devices, idle_rules, idle_policies, limit_warnings, .. } = &mut self.status;
         *has_devices = *has_devices || !pairs.is_empty() || !twin.id.is_of_box_in(&twin.site.id);
-        for pair in pairs.iter().filter(|pair| pair.severity.is_some()) {
-            idle_rules.remove(&pair.name);
+        for pair in &pairs {
+            if pair.is_of_rule() {
+                idle_rules.remove(&pair.name);
+            }
+            let warnings = pair.limit.iter().flat_map(|limit| &limit.warnings);
+            limit_warnings.extend(warnings.map(|warning| (pair.name.clone(), warning.clone())));
         }
         auditor.reach.retain_idle(idle_policies, twin.fields());
         let Some(site) = self.sites.get_mut(&twin.site.id) else { return };
@@ -76,12 +82,24 @@ impl CellAudit {
         for of_cause in pairs.chunk_by(|one, other| one.cause() == other.cause()) {
             let Some(lapse) = &of_cause[0].lapse else { continue };
             let count = Arc::make_mut(&mut site.lapses).entry(lapse.cause).or_insert_with(|| {
-                let example = (twin.id.clone(), of_cause[0].name.clone(), lapse.reason.clone());
+                let example = (twin.id.clone(), of_cause[0].clone());
                 LapseCount { twins: 0, example, unwatched: Vec::new() }
             });
             count.add(&twin.id, twin.stake(lapse.cause, of_cause));
         }
     }
+}
+
+/// The sites whose day `opens` has come, once limits are enabled. Blocks.
+fn opened_sites(Auditor { cell, definitions, .. }: &Auditor) -> Result<BTreeSet<SiteId>, Refusal> {
+    let now = cell.clock().wall();
+    let profiles = if definitions.has_limits { cell.site_profiles().all()? } else { Vec::new() };
+
+    let opened = profiles.into_iter().filter(|(_, SiteProfile { calendar, .. })| {
+        calendar.settings.contains_key("opens")
+            && !calendar.closures.iter().any(|one| one.is_planned && now < one.time.end)
+    });
+    Ok(opened.map(|(site, _)| site).collect())
 }
 
 /// A page of a site's twins.
@@ -142,32 +160,38 @@ impl Health {
         };
         let audit = match latest.take().filter(is_recent) {
             Some(audit) => audit,
-            None => Arc::new(self.audit(COUNT_PAUSE_TIMES).await?),
+            None => Arc::new(self.audit(COUNT_PAUSE_TIMES, Auditor::current).await?),
         };
         Ok(latest.insert(audit).clone())
     }
 
     /// Audits all sites, and pauses for so many times as long as it works.
-    pub(crate) async fn audit(&self, pause_times: u32) -> Result<CellAudit, Refusal> {
+    pub(crate) async fn audit(
+        &self,
+        pause_times: u32,
+        auditor: impl FnOnce(FeatureContext, Sites) -> Result<Auditor, Refusal> + Send + 'static,
+    ) -> Result<CellAudit, Refusal> {
         let epoch = self.cell.lead()?.epoch;
         let begun = self.cell.clock().monotonic();
         // Read first: a site that arrives later would be audited only in part.
         let sites = self.own_sites().await?;
         let cell = self.cell.clone();
-        let auditor = Arc::new(run_blocking(move || Auditor::current(cell, sites)).await?);
+        let prepare = move || auditor(cell, sites).and_then(|auditor| Ok((opened_sites(&auditor)?, Arc::new(auditor))));
+        let (opened, auditor) = run_blocking(prepare).await?;
         let definitions = &auditor.definitions;
         let status = AuditStatus {
             revision: definitions.revision,
             idle_rules: definitions
                 .rules
                 .iter()
-                .filter(|rule| rule.is_audited())
+                .filter(|rule| rule.is_audited() && !rule.is_of_watch())
                 .map(|rule| rule.name.clone())
                 .collect(),
             idle_policies: definitions.policies.iter().map(|policy| policy.name.clone()).collect(),
             ..AuditStatus::default()
         };
-        let sites = auditor.sites.values().map(|site| (site.id.clone(), AuditedSite::new(site))).collect();
+        let sites =
+            auditor.sites.iter().map(|(id, site)| (id.clone(), AuditedSite::new(site, opened.contains(id)))).collect();
         let work_since =
             |cell: &FeatureContext, at| cell.clock().monotonic().saturating_sub(at).min(AUDIT_PAGE_WORK_MAX);
         let mut audit =

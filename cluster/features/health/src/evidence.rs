@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use twin_automation::{
-    Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, LapseCause, OFFLINE_ALARM, SENSOR_ALARM, TwinFields,
-    coverage,
+    Agenda, Audience, AuditClock, CoverageFacts, CoveragePair, Definitions, DeviceLink, Lapse, LapseCause,
+    OFFLINE_ALARM, SENSOR_ALARM, TwinFields, coverage,
 };
-use twin_automation_engine::{Automation, has_agent, outage_alarm_name};
+use twin_automation_engine::{Automation, AutomationSettings, SiteZone, has_agent, outage_alarm_name};
 use twin_cluster::SiteView;
-use twin_cluster::feature::FeatureContext;
+use twin_cluster::feature::{Devices, FeatureContext};
 use twin_cluster::rows::decode;
 use twin_core::alarm::Severity;
 use twin_core::availability::DeviceAvailability;
-use twin_core::ids::{GatewayId, MQTT_GATEWAY, SiteId, TwinId};
+use twin_core::ids::{DefinitionName, GatewayId, MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -43,6 +43,8 @@ pub(crate) struct Auditor {
     pub(crate) sites: Sites,
     /// Devices count as reachable while their gateways exist, so that an outage hides no effect of an edit.
     pub(crate) ignores_outages: bool,
+    /// The factor by which a simulation shortens the ages of values.
+    pub(crate) speedup: u64,
 }
 
 /// The pairs of one twin.
@@ -52,7 +54,7 @@ pub struct TwinCoverage {
     pub site: SiteId,
     /// The twin's id.
     pub twin: TwinId,
-    /// The alarm rules and series that apply to it.
+    /// The alarm rules, binding limits and series that apply to it.
     pub pairs: Vec<CoveragePair>,
 }
 
@@ -62,7 +64,12 @@ impl Auditor {
         let (definitions, lookup) = cell.feature::<Automation>().definitions_in_use()?;
         let mut reach = AlarmReach::new(definitions.clone(), &lookup, People::of(&cell).address_book()?)?;
         reach.rejected = cell.feature::<Notification>().rejected_addresses();
-        Ok(Self { cell, definitions, needs_routes: reach.is_in_use(), reach, sites, ignores_outages: false })
+        Ok(Self::new(cell, definitions, reach, sites))
+    }
+
+    pub(crate) fn new(cell: FeatureContext, definitions: Arc<Definitions>, reach: AlarmReach, sites: Sites) -> Self {
+        let speedup = cell.settings::<AutomationSettings>().delivery_speedup.unwrap_or(1).into();
+        Self { cell, definitions, needs_routes: reach.is_in_use(), reach, sites, ignores_outages: false, speedup }
     }
 
     /// `None`: the twin is in none of the sites, or its rows are damaged, which is a problem of its own. Blocks.
@@ -135,7 +142,7 @@ impl Evidence<'_> {
 
     /// The stake of the twin's pairs with one cause; `None`: they need no alarm.
     pub(crate) fn stake(&self, cause: LapseCause, pairs: &[CoveragePair]) -> Option<Stake> {
-        let Auditor { definitions, reach, needs_routes, .. } = self.auditor;
+        let Auditor { definitions, reach, .. } = self.auditor;
         let site = TwinFields::Site(self.site.id.as_str());
         // Wrong tags may also have taken the twin out of its policies.
         let retagged =
@@ -143,27 +150,7 @@ impl Evidence<'_> {
         let owner = retagged.as_ref().map_or(self.fields(), TwinFields::Live);
         // A `silentFor` rule opens its own alarm for a device that is not heard.
         let is_blind = |pair: &&CoveragePair| cause > LapseCause::Silent || !pair.values.iter().any(Path::is_root);
-        let mut stakes = pairs.iter().filter(is_blind).filter_map(|CoveragePair { name, severity, lapse, .. }| {
-            let severity = (*severity)?;
-            let mut audience = reach.audience(name.as_str(), severity, owner);
-            let is_unrouted = *needs_routes
-                && severity > Severity::Warning
-                && reach.fault(name.as_str(), severity, &self.site.id, owner).is_some();
-            if is_unrouted {
-                audience.fallbacks = reach.fallbacks(&self.site.id);
-            }
-            let has_no_route = is_unrouted
-                && audience.fallbacks.is_empty()
-                && reach.fault("", severity, &self.site.id, site).is_some();
-            Some(Stake {
-                severity,
-                reason: lapse.as_ref()?.reason.clone(),
-                rules: [name.clone()].into(),
-                audience,
-                has_no_route,
-                system_alarm: None,
-            })
-        });
+        let mut stakes = pairs.iter().filter(is_blind).flat_map(|pair| self.stakes_of(pair, owner));
         let mut stake = stakes.next()?;
         stakes.for_each(|other| stake.add(&other));
         stake.system_alarm = self.system_alarm(cause).filter(|_| !stake.has_no_route).map(|(name, is_of_twin)| {
@@ -176,10 +163,59 @@ impl Evidence<'_> {
         Some(stake)
     }
 
+    /// The stakes of a rule, or of a limit's guards.
+    fn stakes_of(&self, pair: &CoveragePair, owner: TwinFields<'_>) -> Vec<Stake> {
+        let Auditor { definitions, reach, needs_routes, .. } = self.auditor;
+        let Some((lapse, severity)) = pair.lapse.as_ref().zip(pair.severity) else { return Vec::new() };
+        let site = &self.site.id;
+
+        let stake = |name: &DefinitionName, severity, mut audience: Audience, is_unrouted: bool| {
+            if is_unrouted {
+                audience.fallbacks = reach.fallbacks(site);
+            }
+            let has_no_route = is_unrouted
+                && audience.fallbacks.is_empty()
+                && reach.fault("", severity, site, TwinFields::Site(site.as_str())).is_some();
+            let Lapse { reason, delay_ms, .. } = lapse.clone();
+            Stake {
+                severity,
+                reason,
+                delay_ms,
+                rules: [name.clone()].into(),
+                audience,
+                has_no_route,
+                system_alarm: None,
+            }
+        };
+        let of_rule = |name: &DefinitionName, severity| {
+            let is_unrouted = *needs_routes
+                && severity > Severity::Warning
+                && reach.fault(name.as_str(), severity, site, owner).is_some();
+            stake(name, severity, reach.audience(name.as_str(), severity, owner), is_unrouted)
+        };
+
+        match &pair.limit {
+            None => vec![of_rule(&pair.name, severity)],
+            Some(_) if !definitions.has_limits || lapse.delay_ms == Some(Lapse::NEVER) => Vec::new(),
+            Some(limit) if limit.guards.is_empty() => {
+                vec![stake(&pair.name, severity, Audience::default(), *needs_routes)]
+            }
+            Some(limit) => limit.guards.iter().map(|(name, severity)| of_rule(name, *severity)).collect(),
+        }
+    }
+
     fn read_link(&self) -> DeviceLink {
         let Auditor { cell, ignores_outages, .. } = self.auditor;
         let find = |name: &str| self.site.gateways.iter().find(|gateway| gateway.name.as_str() == name);
-        let Ok(Some((_, name))) = self.stored.last_gateway() else {
+        let last_gateway = self.stored.last_gateway();
+        let uses_credentials = !matches!(last_gateway, Ok(Some((_, name))) if name != MQTT_GATEWAY);
+        let is_disabled =
+            || Devices(cell).device_credentials(&self.id).is_ok_and(|credentials| credentials.is_disabled);
+        if self.auditor.definitions.has_limits && uses_credentials && is_disabled() {
+            return DeviceLink::Disabled;
+        }
+
+        let Ok(Some((_, name))) = last_gateway else {
             // An AWS client for several things reports without attaching any.
             return if find(MQTT_GATEWAY).is_some() { DeviceLink::Served } else { DeviceLink::Detached };
         };
@@ -234,9 +270,18 @@ impl CoverageFacts for Evidence<'_> {
         has_agent(self.auditor.cell.reader(), self.stored).unwrap_or(false)
     }
 
-    fn has_step(&self, series: u64) -> bool {
-        let agenda = || self.agenda.get_or_init(|| self.auditor.agenda(&self.id)).as_ref();
-        self.heard_at.is_some() && agenda().is_none_or(|agenda| agenda.step_of(series).is_some())
+    fn agenda(&self) -> Option<&Agenda> {
+        self.agenda.get_or_init(|| self.auditor.agenda(&self.id)).as_ref()
+    }
+
+    fn clock(&self) -> Option<AuditClock> {
+        let Auditor { cell, speedup, ignores_outages, .. } = self.auditor;
+        (!ignores_outages).then(|| AuditClock { now: cell.clock().wall(), speedup: *speedup })
+    }
+
+    fn utc_offset_s(&self) -> Option<i32> {
+        let cell = &self.auditor.cell;
+        Some(SiteZone::own(&cell.site_profiles().of(&self.site.id).ok()?)?.offset_s(cell.clock().wall()))
     }
 
     fn route_fault(&self, alarm: &str, severity: Severity) -> Option<&'static str> {

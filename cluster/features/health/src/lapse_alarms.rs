@@ -178,13 +178,17 @@ fn ending(cell: FeatureContext, site: SiteView, last: &[Timer]) -> Result<Ending
     let keys: Vec<_> = last.iter().map(|timer| twin_head::key(&timer.twin)).collect();
     let rows = cell.reader().join_keys(&TWIN_ROWS, &keys).map_err(|error| unreadable("twins", error))?;
     let auditor = Auditor::current(cell, Sites::from([(site.id.clone(), site)]))?;
+    let has_limits = auditor.definitions.has_limits;
     let other = rows.iter().zip(last).find_map(|(rows, timer)| {
         let Some(mut twin) = auditor.judge(rows) else { return Some(Ending::DeviceGone) };
-        twin.pairs.retain(|pair| pair.severity >= Some(timer.severity));
+        twin.pairs.retain(|pair| pair.severity >= Some(timer.severity) && (pair.limit.is_none() || has_limits));
+        let is_exceeded = twin.pairs.iter().any(|pair| pair.limit.as_ref().is_some_and(|limit| limit.is_exceeded));
         if twin.pairs.is_empty() {
             Some(Ending::Deselected)
+        } else if twin.pairs.iter().filter_map(CoveragePair::cause).any(|cause| cause != LapseCause::Outside) {
+            Some(Ending::Superseded)
         } else {
-            twin.pairs.iter().find_map(CoveragePair::cause).map(|_| Ending::Superseded)
+            is_exceeded.then_some(Ending::Outside)
         }
     });
     Ok(other.unwrap_or(Ending::Recovered))

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use twin_automation::limits::{OFFLINE_ALARM_MS, UNHEARD_MS_MAX};
+use twin_automation::limits::{GUARD_DELAY_MS_MAX, OFFLINE_ALARM_MS, UNHEARD_MS_MAX};
 use twin_automation::{Alarm, AlarmSource, LapseCause, SiteTime};
 use twin_automation_engine::limits::ALARM_REASON_BYTES_MAX;
 use twin_core::alarm::Severity;
@@ -38,6 +38,8 @@ record! {
         pub(crate) severity: Severity,
         since: SiteTime,
         is_told: bool,
+        /// See [`Stake::delay_ms`].
+        delay_ms: Option<u64> = None,
     }
 }
 
@@ -74,7 +76,12 @@ pub(crate) struct Decision {
 const fn delay_ms(cause: LapseCause) -> u64 {
     match cause {
         LapseCause::Pending => UNHEARD_MS_MAX,
-        LapseCause::Offline | LapseCause::Unserved | LapseCause::Unknown | LapseCause::Unrouted => OFFLINE_ALARM_MS,
+        LapseCause::Offline
+        | LapseCause::Unserved
+        | LapseCause::Unknown
+        | LapseCause::Unrouted
+        | LapseCause::Unguarded => OFFLINE_ALARM_MS,
+        LapseCause::Outside => GUARD_DELAY_MS_MAX,
         LapseCause::Silent | LapseCause::Unreadable | LapseCause::Untagged | LapseCause::Unrecorded => 0,
     }
 }
@@ -95,7 +102,8 @@ impl LapseFacts<'_> {
     /// May a fault of the device keep the audit from finding a cause?
     fn hides(&self, twin: &TwinId, cause: LapseCause) -> bool {
         let faults = [LapseCause::Offline, LapseCause::Unserved, LapseCause::Silent, LapseCause::Unknown];
-        !self.has(twin, cause) && faults.into_iter().any(|fault| fault < cause && self.has(twin, fault))
+        let is_garbled = cause == LapseCause::Outside && self.has(twin, LapseCause::Unreadable);
+        !self.has(twin, cause) && (is_garbled || faults.into_iter().any(|fault| fault < cause && self.has(twin, fault)))
     }
 
     pub(crate) fn open_alarm(&self, twin: Option<&TwinId>, name: &str) -> Option<&Alarm> {
@@ -130,7 +138,12 @@ impl Timers {
         let mut due = Vec::new();
         for (at, found) in found.iter().enumerate() {
             let earlier = item_of(&before, &found.twin, |timer| (&timer.twin, timer.count));
-            let since = earlier.map_or(facts.now, |earlier| earlier.since);
+            // A device that is heard at last gets its own time to send the value.
+            let has_arrived = |earlier: &&Timer| {
+                cause == LapseCause::Pending
+                    && found.stake.delay_ms.is_some_and(|ms| ms < earlier.delay_ms.unwrap_or(UNHEARD_MS_MAX))
+            };
+            let since = earlier.filter(|earlier| !has_arrived(earlier)).map_or(facts.now, |earlier| earlier.since);
             let is_told = earlier.is_some_and(|earlier| earlier.is_told) && !(has_grown && found.count > 1);
             self.twins.push(Timer {
                 twin: found.twin.clone(),
@@ -138,13 +151,15 @@ impl Timers {
                 severity: found.stake.severity,
                 since,
                 is_told,
+                delay_ms: found.stake.delay_ms,
             });
             if !is_told && facts.is_explained(found, since) {
                 continue;
             }
             let is_expected =
                 found.stake.system_alarm.as_ref().is_some_and(|alarm| alarm.severities.contains(&Severity::Major));
-            let wait_ms = delay_ms(cause) + if is_expected { SYSTEM_ALARM_WAIT_MS } else { 0 };
+            let wait_ms =
+                found.stake.delay_ms.unwrap_or(delay_ms(cause)) + if is_expected { SYSTEM_ALARM_WAIT_MS } else { 0 };
             decision.is_waiting |= !is_told;
             if is_told || is_decided && earlier.is_some() && facts.elapsed_ms(since) >= wait_ms {
                 due.push((at, found));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use twin_automation::{Audience, LapseCause};
+use twin_automation::{Audience, CoveragePair, LapseCause};
 use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, TwinId};
 
@@ -17,8 +17,8 @@ pub type SiteLapses = BTreeMap<LapseCause, LapseCount>;
 pub struct LapseCount {
     /// Number of twins.
     pub twins: u64,
-    /// The first of them, with its rule or series and the reason.
-    pub(crate) example: (TwinId, DefinitionName, String),
+    /// The first of them, with its pair.
+    pub(crate) example: (TwinId, CoveragePair),
     /// The twins whose lapse may open an alarm, ordered by id.
     pub(crate) unwatched: Vec<Unwatched>,
 }
@@ -38,6 +38,8 @@ pub(crate) struct Stake {
     /// The worst rule's severity and reason.
     pub(crate) severity: Severity,
     pub(crate) reason: String,
+    /// The shortest wait for the alarm; `None`: that of the cause, which no other is below.
+    pub(crate) delay_ms: Option<u64>,
     pub(crate) rules: BTreeSet<DefinitionName>,
     pub(crate) audience: Audience,
     /// Not even a fallback exists to hear of the lapse.
@@ -62,6 +64,7 @@ impl Stake {
             self.severity = other.severity;
             self.reason.clone_from(&other.reason);
         }
+        self.delay_ms = self.delay_ms.min(other.delay_ms);
         self.rules.extend(other.rules.iter().cloned());
         self.audience.add(&other.audience);
         self.has_no_route |= other.has_no_route;

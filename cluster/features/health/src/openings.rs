@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use twin_automation::{LapseCause, SiteTime};
+use twin_automation::{Coverage, LapseCause, SiteTime};
 use twin_cluster::run_blocking;
 use twin_core::alarm::Severity;
 use twin_core::refusal::Refusal;
 
+use crate::evidence::Auditor;
 use crate::feature::Health;
 use crate::lapse_alarms::open_alarms;
 use crate::lapse_timers::{LapseFacts, unexplained};
 use crate::lapses::alarm_name;
+use crate::preview::{CoverageDraft, draft_auditor};
 
 /// The alarms in one cell, or their sum.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -50,9 +52,17 @@ impl Openings {
 }
 
 impl Health {
-    pub(crate) async fn openings(&self) -> Result<Openings, Refusal> {
+    /// `draft` has the stored definitions, with the level of coverage that would begin.
+    pub(crate) async fn openings(&self, draft: CoverageDraft) -> Result<Openings, Refusal> {
         let sites = self.own_sites().await?;
-        let mut audited = self.audit(0).await?.sites;
+        let auditor = move |cell, sites| {
+            if draft.definitions.coverage == Coverage::Limits {
+                draft_auditor(cell, sites, draft)
+            } else {
+                Auditor::current(cell, sites)
+            }
+        };
+        let mut audited = self.audit(0, auditor).await?.sites;
         audited
             .retain(|site, audited| audited.may_alarm() && sites.get(site).is_none_or(|site| site.has_system_alarms));
         let cell = self.cell.clone();

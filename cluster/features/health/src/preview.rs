@@ -27,7 +27,7 @@ use crate::openings::Openings;
 use crate::planned::{PlannedTwins, patched_head};
 
 /// A configuration that is not stored.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CoverageDraft {
     /// All definitions.
     pub definitions: DefinitionSet,
@@ -68,6 +68,9 @@ struct EffectKind {
     /// `None`: the definition would not apply, or with a lower severity.
     cause: Option<LapseCause>,
     is_loss: bool,
+    /// `name` is the template of a limit. Earlier releases cannot read this, and meet no such effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_limit: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -131,7 +134,7 @@ impl Health {
         self.cell.confirm_committed().await?;
         let _permit = self.cell.scan_permit().await?;
         if draft.enables_coverage {
-            return Ok(Effects { openings: self.openings().await?, ..Effects::default() });
+            return Ok(Effects { openings: self.openings(draft).await?, ..Effects::default() });
         }
         let sites = self.own_sites().await?;
         let cell = self.cell.clone();
@@ -139,19 +142,16 @@ impl Health {
             let mut current = Auditor { ignores_outages: true, ..Auditor::current(cell.clone(), sites.clone())? };
             current.reach.rejected.clear();
             let planned = std::mem::take(&mut draft.twins);
-            scan(&current, &draft_auditor(cell, sites, draft, current.needs_routes)?, &planned)
+            let mut draft = Auditor { ignores_outages: true, ..draft_auditor(cell, sites, draft)? };
+            draft.needs_routes |= current.needs_routes;
+            scan(&current, &draft, &planned)
         })
         .await
     }
 }
 
 /// Blocks.
-fn draft_auditor(
-    cell: FeatureContext,
-    mut sites: Sites,
-    draft: CoverageDraft,
-    had_routes: bool,
-) -> Result<Auditor, Refusal> {
+pub(crate) fn draft_auditor(cell: FeatureContext, mut sites: Sites, draft: CoverageDraft) -> Result<Auditor, Refusal> {
     for GatewayId { site, name } in &draft.removed_gateways {
         if let Some(site) = sites.get_mut(site) {
             site.gateways.retain(|gateway| gateway.name != *name);
@@ -165,14 +165,7 @@ fn draft_auditor(
     let lookup = SiteLookup(Arc::new(move |site| profiles.get(site).cloned().unwrap_or_default()));
     let definitions = Arc::new(Definitions::compile(&draft.definitions)?.with_sites(&lookup));
     let reach = AlarmReach::new(definitions.clone(), &lookup, Arc::new(book))?;
-    Ok(Auditor {
-        cell,
-        definitions,
-        needs_routes: had_routes || reach.is_in_use(),
-        reach,
-        sites,
-        ignores_outages: true,
-    })
+    Ok(Auditor::new(cell, definitions, reach, sites))
 }
 
 /// Blocks.
@@ -208,8 +201,11 @@ fn scan_pages(
     cursor: &Mutex<Cursor>,
 ) -> Result<Effects, Refusal> {
     let mut effects = Effects::default();
-    let edited =
-        draft.definitions.rules.iter().filter(|rule| rule.is_audited() && rule.revision > current.definitions.revision);
+    let edited = draft
+        .definitions
+        .rules
+        .iter()
+        .filter(|rule| rule.is_audited() && !rule.is_of_watch() && rule.revision > current.definitions.revision);
     let mut idle: BTreeSet<_> = edited.map(|rule| rule.name.clone()).collect();
     let mut has_devices = false;
     let is_in_range = |key: &[u8]| planned.through.as_ref().is_none_or(|last| key <= last.as_str().as_bytes());
@@ -231,14 +227,21 @@ fn scan_pages(
             let Some(after) = draft.judge_with_head(rows, head.as_deref()) else { continue };
             let twin = &before.twin;
             has_devices = has_devices || !after.pairs.is_empty() || !twin.is_of_box_in(&before.site);
-            idle.retain(|rule| !after.pairs.iter().any(|pair| pair.severity.is_some() && pair.name == *rule));
-            for (kind, reason) in compare(&before.pairs, &after.pairs, current.needs_routes) {
+            idle.retain(|rule| !after.pairs.iter().any(|pair| pair.is_of_rule() && pair.name == *rule));
+
+            let mut changes = compare(&before.pairs, &after.pairs, current.needs_routes);
+            if draft.definitions.has_limits {
+                let of_limits = compare_limits(&before.pairs, &after.pairs, &changes, current.needs_routes);
+                changes.extend(of_limits);
+            }
+            for (kind, reason) in changes {
                 let fields = TwinFields::Stored(
                     twin.as_str(),
                     StoredTwin { head: head.as_deref().or(rows.value(0)), ..StoredTwin::default() },
                 );
                 let keeps = |rule: &Rule| rule.name == kind.name && rule.has_alarm() && rule.selects(fields);
                 let ends_alarm = !kind.is_series
+                    && !kind.is_limit
                     && !draft.definitions.rules.iter().any(keeps)
                     && current.agenda(twin).is_some_and(|agenda| agenda.has_open_alarm(&kind.name));
                 effects.add(
@@ -250,8 +253,15 @@ fn scan_pages(
     }
 }
 
+/// A value that a device has yet to report is no news under another rule or limit.
+fn stays_pending(old: &CoveragePair, new: &CoveragePair) -> bool {
+    old.values == new.values && [old, new].iter().all(|pair| pair.cause() == Some(LapseCause::Pending))
+}
+
 /// The losses and the new lapses of one twin, each with its reason. A rename is neither.
 fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) -> Vec<(EffectKind, String)> {
+    let [before, after] = [before, after].map(|all| all.iter().filter(|pair| pair.limit.is_none()).collect::<Vec<_>>());
+
     // A broken sensor is no fault of the configuration, and a cluster's first policy takes no route away.
     let works = |pair: &&CoveragePair| match pair.cause() {
         None | Some(LapseCause::Unknown) => true,
@@ -261,19 +271,21 @@ fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) ->
     let is_same_kind = |one: &CoveragePair, other: &CoveragePair| one.severity.is_some() == other.severity.is_some();
     let is_same = |one: &CoveragePair, other: &CoveragePair| is_same_kind(one, other) && one.name == other.name;
     let is_lost = |old: &&CoveragePair| {
-        let heirs = || after.iter().filter(works).filter(|new| is_same_kind(old, new) && new.severity >= old.severity);
+        let heirs =
+            || after.iter().copied().filter(works).filter(|new| is_same_kind(old, new) && new.severity >= old.severity);
         old.values.iter().any(|value| !heirs().any(|new| new.values.contains(value)))
     };
-    let lost: Vec<_> = before.iter().filter(works).filter(is_lost).collect();
+    let lost: Vec<_> = before.iter().copied().filter(works).filter(is_lost).collect();
     let kind = |pair: &CoveragePair, cause, is_loss| EffectKind {
         is_series: pair.severity.is_none(),
         name: pair.name.clone(),
         cause,
         is_loss,
+        is_limit: false,
     };
     let mut effects = Vec::new();
     for old in &lost {
-        let new = after.iter().find(|new| is_same(old, new));
+        let new = after.iter().copied().find(|new| is_same(old, new));
         let reason = match new {
             Some(CoveragePair { lapse: Some(lapse), .. }) => &lapse.reason,
             Some(new) if new.severity < old.severity => "its severity is lower",
@@ -284,9 +296,59 @@ fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) ->
     }
     for new in after {
         let Some(lapse) = &new.lapse else { continue };
-        let is_known = before.iter().any(|old| is_same(old, new) && old.cause() == new.cause());
+        let is_known =
+            before.iter().any(|old| is_same(old, new) && old.cause() == new.cause() || stays_pending(old, new));
         if !is_known && !lost.iter().any(|old| is_same(old, new)) {
             effects.push((kind(new, Some(lapse.cause), false), lapse.reason.clone()));
+        }
+    }
+    effects
+}
+
+/// The losses and the new lapses of one twin's limits, unless its `known` effects tell of them.
+fn compare_limits(
+    before: &[CoveragePair],
+    after: &[CoveragePair],
+    known: &[(EffectKind, String)],
+    had_routes: bool,
+) -> Vec<(EffectKind, String)> {
+    let kind = |pair: &CoveragePair, cause, is_loss| EffectKind {
+        is_series: false,
+        name: pair.name.clone(),
+        cause,
+        is_loss,
+        is_limit: true,
+    };
+    let mut effects = Vec::new();
+
+    for old in before {
+        let Some(limit) = old.limit.as_ref().filter(|limit| !limit.guards.is_empty()) else { continue };
+        let new = after.iter().find(|new| new.is_same_limit(old));
+        let is_kept = match new.and_then(|new| new.limit.as_ref()) {
+            // A cluster's first policy takes no route away.
+            Some(_) if !had_routes && new.and_then(CoveragePair::cause) == Some(LapseCause::Unrouted) => true,
+            Some(new) => !new.guards.is_empty(),
+            None => !limit.is_watched && after.iter().any(|new| limit.guards.iter().any(|(name, _)| *name == new.name)),
+        };
+        let is_told =
+            known.iter().any(|(kind, _)| kind.is_loss && limit.guards.iter().any(|(name, _)| *name == kind.name));
+        if !is_kept && !is_told {
+            let reason = format!(
+                "no rule would tell a person of a value beyond the {} of {}",
+                limit.side.name(),
+                old.values[0].keys().join(".")
+            );
+            effects.push((kind(old, None, true), reason));
+        }
+    }
+
+    for new in after.iter().filter(|new| new.limit.is_some()) {
+        let Some(lapse) = &new.lapse else { continue };
+        let is_old =
+            before.iter().any(|old| old.is_same_limit(new) && old.cause() == new.cause() || stays_pending(old, new));
+        let is_told = known.iter().chain(&effects).any(|(kind, _)| kind.is_loss || kind.cause == new.cause());
+        if !is_old && !is_told {
+            effects.push((kind(new, new.cause(), false), lapse.reason.clone()));
         }
     }
     effects
@@ -295,6 +357,8 @@ fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) ->
 fn describe(kind: &EffectKind, Affected { twins, ending_alarms, example: (twin, reason) }: &Affected) -> String {
     let plural = |count: u64| if count == 1 { "" } else { "s" };
     let effect = match (kind.is_loss, kind.is_series) {
+        (true, _) if kind.is_limit => "lose the guard of a limit in template",
+        (false, _) if kind.is_limit => "not be watched under a limit in template",
         (true, false) => "lose rule",
         (true, true) => "lose series",
         (false, false) => "not be watched by rule",

@@ -267,11 +267,17 @@ const fn explains(kind: ProblemKind, cause: LapseCause) -> bool {
     )
 }
 
-fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason), .. }: &LapseCount) -> Problem {
-    let (verb, kind) = if cause == LapseCause::Unrecorded { ("recorded", "series") } else { ("watched", "rule") };
+fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, pair), .. }: &LapseCount) -> Problem {
+    let state = match cause {
+        LapseCause::Unrecorded => "not recorded",
+        LapseCause::Outside => "outside a limit",
+        _ => "not watched",
+    };
     let including = if *twins > 1 { "including " } else { "" };
-    let message =
-        format!("{} not {verb}, {including}{twin} by {kind} {name}: {reason}", devices_with(*twins, "is", "are"));
+    let by = if pair.limit.is_some() { String::new() } else { format!(" by {} {}", pair.kind(), pair.name) };
+    let reason = pair.lapse.as_ref().map_or("", |lapse| &lapse.reason);
+    let message = format!("{} {state}, {including}{twin}{by}: {reason}", devices_with(*twins, "is", "are"));
+
     let remedy = match cause {
         LapseCause::Pending => {
             "Check that the device is installed, and that its map and the rule name the same property."
@@ -280,12 +286,18 @@ fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason
         LapseCause::Unserved => "Add the device to a box’s maps, or delete its twin if it is gone for good.",
         LapseCause::Unknown => "Check the device’s sensor.",
         LapseCause::Unreadable => {
-            "Correct the rule, or give the twin the missing value in the right type. A map’s `valid` turns text into numbers."
+            "Correct the rule or the twin’s limit, or give the twin the missing value in the right type. A map’s `valid` turns text into numbers."
         }
         LapseCause::Untagged => {
             "Correct the twin’s tags, or roll the template out with `twinctl change start ID --template NAME`."
         }
         LapseCause::Unrouted => "Check the policies and their roles, and resume paused sinks.",
+        LapseCause::Unguarded => {
+            "Give the property a `watch` in the device’s template, or `watch = false` if its limit needs no alarm."
+        }
+        LapseCause::Outside => {
+            "Check the device now. Then give the property a `watch`, or correct the rule that should have told of it."
+        }
         LapseCause::Unrecorded => {
             "Narrow the `where` of the twin’s other series, or have the map turn the value into a number."
         }

@@ -1,5 +1,6 @@
 //! Raises and clears the system alarms about a site's gateways.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -7,7 +8,7 @@ use twin_automation::limits::OFFLINE_ALARM_MS;
 use twin_automation_engine::{Automation, GatewayFinding};
 use twin_cluster::feature::{Driver, async_trait};
 use twin_cluster::{FIRST_CELL, GatewayView, SiteView};
-use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY};
+use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY, SiteId};
 use twin_core::refusal::Refusal;
 
 use crate::feature::Health;
@@ -53,9 +54,10 @@ impl Driver for Watch {
             return crate::lapse_alarms::run(&self.health, self.begun).await;
         }
         let mut took = Duration::ZERO;
+        let mut faulty_since = BTreeMap::new();
         while cell.pause(WATCH_INTERVAL.max(took * WATCH_PAUSE_TIMES).min(WATCH_INTERVAL * 6)).await {
             let begun = cell.clock().monotonic();
-            if let Err(refusal) = self.check_all_sites().await {
+            if let Err(refusal) = self.check_all_sites(&mut faulty_since).await {
                 tracing::debug!(%refusal, "failed to check the gateways for system alarms");
             }
             took = cell.clock().monotonic().saturating_sub(begun);
@@ -64,15 +66,27 @@ impl Driver for Watch {
 }
 
 impl Watch {
-    async fn check_all_sites(&self) -> Result<(), Refusal> {
+    /// `faulty_since` has the monotonic time at which each site's present box fault was first seen.
+    async fn check_all_sites(&self, faulty_since: &mut BTreeMap<SiteId, Duration>) -> Result<(), Refusal> {
         let cell = &self.health.cell;
+        let now = cell.clock().monotonic();
+        let has_limits = cell.feature::<Automation>().definitions_in_use()?.0.has_limits;
+        let wait = Duration::from_millis(if has_limits { OFFLINE_ALARM_MS } else { 0 });
+
         let mut after = None;
         let mut is_prepared = false;
         loop {
             let page = cell.sites().sites_stale(after, SITES_PAGE).await?;
             for (site, box_faults) in page.sites.iter().zip(self.health.box_faults(&page.sites).await?) {
                 let offline = offline_finding(&site.gateways, |gateway| self.offline_for(site, gateway));
-                let findings = [(GATEWAY_ALARM, offline), (BOX_ALARM, box_finding(&site.gateways, box_faults))];
+                let mut of_boxes = box_finding(&site.gateways, box_faults);
+                if !matches!(of_boxes, GatewayFinding::Faulty { .. }) {
+                    faulty_since.remove(&site.id);
+                } else if now < *faulty_since.entry(site.id.clone()).or_insert(now) + wait {
+                    of_boxes = GatewayFinding::Undecided;
+                }
+
+                let findings = [(GATEWAY_ALARM, offline), (BOX_ALARM, of_boxes)];
                 let is_faulty = findings.iter().any(|(_, finding)| matches!(finding, GatewayFinding::Faulty { .. }));
                 if is_faulty && site.has_system_alarms && !std::mem::replace(&mut is_prepared, true) {
                     self.health.prepare_alarms().await;

@@ -9,12 +9,14 @@ use twin_automation::{Ingested, MessagesView, TwinRequest, TwinResponse};
 use twin_automation_engine::Automation;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
 
 use crate::problems::{LatestProblems, MessageProblem};
+use crate::unknown_devices::UnknownDevices;
 
 /// Messages by HTTP. Cheap to clone.
 #[derive(Clone)]
@@ -27,6 +29,7 @@ pub struct Ingest {
 #[derive(Default)]
 pub struct State {
     problems: Mutex<LatestProblems>,
+    pub(crate) unknown: Mutex<UnknownDevices>,
 }
 
 /// A request to a cell's leader.
@@ -37,6 +40,8 @@ pub enum Request {
     Take((DefinitionName, u64), Option<SiteId>, Vec<(TwinId, Vec<String>)>),
     /// To the first cell: adds to a template's latest problems, and reads them.
     Problems(DefinitionName, Vec<MessageProblem>),
+    /// To the cell of the default site: these ids have posted a limited property, and have no twin. Needs the feature `limits`.
+    Unknown(Vec<TwinId>),
 }
 
 /// The response to a [`Request`].
@@ -103,6 +108,10 @@ impl Feature for Ingest {
         Self { cell, state }
     }
 
+    async fn lead(self, _: LeaderHandle) {
+        self.follow_unknown_devices().await;
+    }
+
     async fn answer(self, request: Request) -> Result<Response, Refusal> {
         match request {
             Request::Take((template, revision), limit, twins) => {
@@ -112,6 +121,12 @@ impl Feature for Ingest {
                 }
                 let taken = twins.into_iter().map(|twin| self.take_in_order(&template, limit.as_ref(), twin));
                 Ok(Response::Outcomes(join_all(taken.collect::<Vec<_>>()).await))
+            }
+            Request::Unknown(ids) => {
+                let now = self.sender_time();
+                let mut unknown = self.state.unknown.lock();
+                ids.into_iter().for_each(|id| unknown.hear(id, now));
+                Ok(Response::Outcomes(Vec::new()))
             }
             Request::Problems(template, problems) => {
                 let mut latest = self.state.problems.lock();

@@ -2,7 +2,7 @@
 //!
 //! Any node takes a request: it splits the body by the template's `messages`, and asks the leader of each twin's cell.
 //! The twin's turn reads the values (`twin-automation`). The feature has no rows; the first cell's leader remembers the
-//! latest `problems` for people.
+//! latest `problems` for people, and the leader of the default site the `unknown_devices`.
 //!
 //! # The path of a device's message
 //!
@@ -14,6 +14,7 @@ mod feature;
 pub mod limits;
 mod problems;
 mod request;
+mod unknown_devices;
 
 pub use feature::Ingest;
 pub use problems::MessageProblem;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use twin_automation::limits::MESSAGE_BYTES_MAX;
-use twin_automation::{Ingested, MessageMap};
+use twin_automation::{Definitions, Ingested, MessageMap};
 use twin_automation_engine::Automation;
 use twin_cluster::FIRST_CELL;
 use twin_core::availability::clipped;
@@ -32,6 +32,8 @@ pub struct Tally {
     pub unreadable: u64,
     /// The first of those that were not taken.
     pub problems: Vec<MessageProblem>,
+    /// The messages whose ids have no twin.
+    without_twin: Vec<(TwinId, String)>,
 }
 
 impl Tally {
@@ -97,7 +99,28 @@ impl Ingest {
             let note = Request::Problems(template.clone(), tally.problems.clone());
             drop(timeout(NOTE_TIMEOUT, self.cell.ask::<Self>(FIRST_CELL, note)).await);
         }
+        if definitions.has_limits {
+            self.note_unknown(&definitions, map, std::mem::take(&mut tally.without_twin)).await;
+        }
         Ok(tally)
+    }
+
+    /// Hands on the ids whose messages have a property with a binding limit.
+    async fn note_unknown(&self, definitions: &Definitions, map: &MessageMap, messages: Vec<(TwinId, String)>) {
+        let is_limited = |message: &str| {
+            let sample = twin_mapping::parse_json(message).and_then(|message| map.values.read(&message, None).ok());
+            sample.is_some_and(|sample| {
+                definitions.limited_properties().any(|path| sample.values.contains_key(&*path.keys()[0]))
+            })
+        };
+        let ids: Vec<TwinId> =
+            messages.into_iter().filter(|(_, message)| is_limited(message)).map(|(id, _)| id).collect();
+
+        if !ids.is_empty()
+            && let Ok(Some(cell)) = self.cell.cell_of_site(&SiteId::default_site())
+        {
+            drop(timeout(NOTE_TIMEOUT, self.cell.ask::<Self>(cell, Request::Unknown(ids))).await);
+        }
     }
 
     /// Asks each cell once, and removes the messages that have an outcome.
@@ -128,8 +151,10 @@ impl Ingest {
         };
         for (twin, outcomes) in join_all(by_cell.into_iter().map(ask).collect::<Vec<_>>()).await.into_iter().flatten() {
             let Some(messages) = pending.get_mut(&twin) else { continue };
-            messages.drain(..outcomes.len().min(messages.len()));
-            for outcome in outcomes {
+            for (message, outcome) in messages.drain(..outcomes.len().min(messages.len())).zip(outcomes) {
+                if matches!(&outcome, Ingested::Unknown(reason) if reason == Ingested::NO_TWIN) {
+                    tally.without_twin.push((twin.clone(), message));
+                }
                 tally.add(Some(&twin), outcome, self.cell.clock().wall());
             }
         }

@@ -286,7 +286,7 @@ impl Escalation {
         let Ladder { revision, since, fired_ms, .. } = self.ladders[at];
         let elapsed_ms = now.since(since);
         let waits = std::mem::take(&mut self.ladders[at].waits);
-        for (index, step) in policy.steps.iter().enumerate() {
+        for (index, step) in policy.steps.iter().enumerate().filter(|(_, step)| !step.is_skipped) {
             let is_due = step.next_ms(fired_ms).is_some_and(|at_ms| at_ms <= elapsed_ms);
             if is_due {
                 self.ladders[at].fired_ms = fired_ms.max(Some(elapsed_ms));

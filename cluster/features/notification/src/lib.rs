@@ -15,6 +15,7 @@
 //! 3. A fired step waits in its escalation's row until a receiver has accepted it (`escalation::route`): an attempt is
 //!    not a delivery. The `mailer` sends the e-mails that the rows still owe.
 
+mod alarm_test;
 mod escalation;
 mod feature;
 mod follower;
@@ -29,6 +30,7 @@ mod reach;
 mod response;
 mod wording;
 
+pub use alarm_test::{AlarmRoute, AlarmTest, RouteStep};
 pub use feature::Notification;
 pub use mutes::{Mute, NewMute};
 pub use reach::AlarmReach;

@@ -85,3 +85,12 @@ pub const LINK_LIFE_MS: u64 = 7 * DAY_MS;
 
 /// Most valid links of one person to one alarm: the first e-mail's, and the latest. Others lead through the sign-in.
 pub const LINKS_MAX: usize = 3;
+
+/// Least time between two test messages for a site, so that a button cannot flood a manager.
+pub const TEST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Longest wait for one receiver of a test message. A person waits for the result.
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Receivers that get a test message at the same time: few enough for a mail server's limit of connections.
+pub const TESTS_AT_ONCE: usize = 3;

@@ -24,8 +24,8 @@ use crate::feature::Notification;
 use crate::limits::{ENDED_MAX, RECIPIENTS_MAX, WRITE_ROWS_MAX};
 use crate::mail_queue::Owed;
 use crate::message::News;
-use crate::mutes::Mute;
-use crate::policy::{Policy, Target, step_sink};
+use crate::mutes::{Mute, is_outage_muted};
+use crate::policy::{Occasion, Policy, Target, step_sink};
 use crate::wording::{Style, Wording};
 
 /// A site that has escalations, or alarms that may get one.
@@ -265,19 +265,23 @@ impl Look {
 
     /// Finds the escalations that would change. That starts the site's clock. Blocks.
     fn decide(&self, subjects: &mut BTreeMap<Bytes, Subject>, mutes: &[Mute]) -> Result<(), Refusal> {
-        let Context { notification: Notification { cell, automation, .. }, policies, .. } = &self.context;
+        let Context { notification: Notification { cell, automation, .. }, policies, definitions, .. } = &self.context;
         let site = &self.site;
+        let occasion = Occasion::now(cell, definitions, site)?;
+
         for subject in subjects.values_mut() {
             let Some(alarm) =
                 subject.open.as_ref().or(subject.ended.as_ref()).or(subject.row.as_ref().map(|row| &row.alarm))
             else {
                 continue;
             };
-            let selecting =
-                |owner: TwinFields<'_>| policies.iter().filter_map(|policy| policy.applied_to(alarm, owner)).collect();
+            let selecting = |owner: TwinFields<'_>| {
+                policies.iter().filter_map(|policy| policy.applied_to(alarm, owner, occasion)).collect()
+            };
             subject.policies = with_owner(cell, site, subject.twin.as_ref(), selecting)?;
             subject.is_muted = mutes.iter().any(|mute| mute.twin.is_none() || mute.twin == subject.twin)
-                || alarm.audience.as_ref().is_some_and(|audience| audience.is_muted);
+                || alarm.audience.as_ref().is_some_and(|audience| audience.is_muted)
+                || definitions.has_limits && subject.twin.is_none() && is_outage_muted(cell, site, alarm, mutes)?;
             let (row, output) = self.follow(subject, automation.site_time(site)?);
             subject.has_change = subject.ended.is_some() || row != subject.row || !output.messages.is_empty();
             if subject.has_change {

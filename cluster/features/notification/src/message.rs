@@ -40,6 +40,7 @@ fn state(alarm: &Alarm, language: Language) -> String {
         (None, Some(Ending::DeviceGone)) => language.say("Device gone", &[]),
         (None, Some(Ending::Superseded)) => language.say("Alarm replaced", &[]),
         (None, Some(Ending::Past)) => language.say("Past alarm", &[]),
+        (None, Some(Ending::Outside)) => language.say("Still outside its limit", &[]),
         (None, None) => language.say("Ended", &[]),
     }
 }

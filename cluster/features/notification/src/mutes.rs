@@ -2,15 +2,17 @@
 //!
 //! **Invariant:** a mute ends with its twin. It never silences a later twin of the same id.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use twin_automation::{Body, Selector, TwinFields, invalid};
+use twin_automation::{Alarm, AlarmSource, Body, Selector, TwinFields, invalid};
 use twin_automation_engine::limits::{PAGE, RECORD_KEEP_MS};
-use twin_automation_engine::{AlarmRows, each_row};
+use twin_automation_engine::{AlarmRows, each_row, outage_alarm_name};
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::{decode, encode, unreadable};
 use twin_cluster::{FeatureError, run_blocking};
+use twin_core::availability::DeviceAvailability;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{Incarnation, WallTime};
 use twin_core::path::Path;
@@ -153,6 +155,39 @@ fn closure_mutes(cell: &FeatureContext, site: &SiteId, now: WallTime) -> Result<
         }
     }
     Ok(mutes)
+}
+
+/// Is an alarm that of an outage, all of whose devices are muted? Blocks.
+pub(crate) fn is_outage_muted(
+    cell: &FeatureContext,
+    site: &SiteId,
+    alarm: &Alarm,
+    mutes: &[Mute],
+) -> Result<bool, Refusal> {
+    let count = alarm.details.as_object().and_then(|details| details.get("offline")?.as_f64());
+    if alarm.source != AlarmSource::System || count.is_none() || mutes.is_empty() {
+        return Ok(false);
+    }
+
+    let muted: BTreeSet<&TwinId> = mutes.iter().filter_map(|mute| mute.twin.as_ref()).collect();
+    let is_in_outage = |owner: TwinFields<'_>| {
+        let TwinFields::Stored(_, stored) = owner else { return false };
+        let declared =
+            stored.availability().ok().flatten().map(|stored| stored.declared).filter(DeviceAvailability::is_offline);
+        declared.is_some_and(|declared| !declared.cause.is_empty() && outage_alarm_name(&declared.cause) == alarm.name)
+    };
+
+    // The details may not name all devices.
+    let mut has_muted = false;
+    let mut has_unmuted = false;
+    each_row(cell.reader(), (Family::SiteTwin, &site_twin::prefix(site)), |key, _| {
+        let (_, twin) = site_twin::decode(key).map_err(|error| unreadable("twins", error))?;
+        if !has_unmuted && with_owner(cell, site, Some(&twin), is_in_outage)? {
+            *if muted.contains(&twin) { &mut has_muted } else { &mut has_unmuted } = true;
+        }
+        Ok(())
+    })?;
+    Ok(has_muted && !has_unmuted)
 }
 
 impl Notification {

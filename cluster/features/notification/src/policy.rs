@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use twin_automation::limits::READING_TIME_MIN;
 use twin_automation::{
-    Alarm, Body, Definitions, Selector, Sink, SinkFormat, SiteLookup, StoredDefinition, TwinFields, beyond,
+    Alarm, AlarmSource, Body, Definitions, Schedule, Selector, Sink, SinkFormat, SiteLookup, StoredDefinition,
+    TwinFields, UNKNOWN_DEVICES_ALARM, beyond,
 };
+use twin_automation_engine::SiteZone;
+use twin_cluster::feature::FeatureContext;
 use twin_core::alarm::Severity;
-use twin_core::ids::DefinitionName;
+use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
@@ -14,6 +18,27 @@ use twin_people::AddressBook;
 use twin_sinks::mail_address;
 
 use crate::limits::{COUNT_DEFAULT, COUNT_MAX, DELAY_MS_MAX, EVERY_MS_MIN, SITES_NAMED_MAX, STEPS_MAX};
+
+/// The alarms that no store can act on. They skip steps to roles, unless a policy names them.
+const FOR_OPERATORS: [&str; 4] = ["behaviour-failed", "rule-failed", "template-failed", UNKNOWN_DEVICES_ALARM];
+
+/// The state of a cluster and a site that decides which steps apply.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Occasion {
+    pub(crate) has_limits: bool,
+    /// The site's local time, in seconds since 1970; `None`: the site has no time zone, so all steps apply.
+    pub(crate) local_s: Option<i64>,
+}
+
+impl Occasion {
+    /// Blocks.
+    pub(crate) fn now(cell: &FeatureContext, definitions: &Definitions, site: &SiteId) -> Result<Self, Refusal> {
+        let now = cell.clock().wall();
+        let zone = SiteZone::own(&cell.site_profiles().of(site)?).filter(|_| now >= READING_TIME_MIN);
+        let local_s = zone.map(|zone| now.get().div_euclid(1000) + i64::from(zone.offset_s(now)));
+        Ok(Self { has_limits: definitions.has_limits, local_s })
+    }
+}
 
 /// Selects alarms, and says who is told when.
 #[derive(Clone, Debug)]
@@ -35,6 +60,9 @@ pub(crate) struct Step {
     pub(crate) after_ms: u64,
     every_ms: u64,
     repeats: u64,
+    during: Option<Schedule>,
+    /// The step does not apply to this alarm now. It keeps its place, since waits name steps by index.
+    pub(crate) is_skipped: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,14 +73,18 @@ pub(crate) enum Target {
 }
 
 impl Step {
+    const fn once(to: Target, after_ms: u64) -> Self {
+        Self { to, after_ms, every_ms: 0, repeats: 0, during: None, is_skipped: false }
+    }
+
     /// The step's first firing after so long; `None` for the beginning of the escalation.
     pub(crate) fn next_ms(&self, after_ms: Option<u64>) -> Option<u64> {
         let mut firings = (0..=self.repeats).map(|repeat| self.after_ms + repeat * self.every_ms);
-        firings.find(|at_ms| Some(*at_ms) > after_ms)
+        firings.find(|at_ms| Some(*at_ms) > after_ms && !self.is_skipped)
     }
 
     fn parse(value: &Value, at: Path) -> Result<Self, Refusal> {
-        let body = Body::new(value, at, "a step", &["to", "after", "every", "count"])?;
+        let body = Body::new(value, at, "a step", &["to", "after", "every", "count", "during"])?;
         let every_ms = body.duration_ms("every", EVERY_MS_MIN..=DELAY_MS_MAX)?;
         let count =
             body.read("count", &format!("an integer from 1 to {COUNT_MAX}, and needs `every`"), |count| match count {
@@ -66,6 +98,8 @@ impl Step {
             after_ms: body.duration_ms("after", 0..=DELAY_MS_MAX)?.unwrap_or(0),
             every_ms: every_ms.unwrap_or(0),
             repeats: every_ms.map_or(0, |_| count.unwrap_or(COUNT_DEFAULT)),
+            during: Schedule::parse(&body)?,
+            is_skipped: false,
         })
     }
 }
@@ -150,19 +184,51 @@ impl Policy {
         Ok(policy)
     }
 
-    /// The policy as it applies to an alarm of a twin or a site; `None`: it does not. For a lapse without a route, the fallback is a first step.
-    pub(crate) fn applied_to(self: &Arc<Self>, alarm: &Alarm, owner: TwinFields<'_>) -> Option<Arc<Self>> {
+    /// The delay of the first steps.
+    pub(crate) fn first_ms(&self) -> u64 {
+        self.steps.iter().map(|step| step.after_ms).min().unwrap_or(0)
+    }
+
+    /// The policy as it applies to an alarm of a twin or a site now; `None`: it does not.
+    ///
+    /// The fallback is a first step for a lapse without a route, and if no first step applies.
+    pub(crate) fn applied_to(
+        self: &Arc<Self>,
+        alarm: &Alarm,
+        owner: TwinFields<'_>,
+        occasion: Occasion,
+    ) -> Option<Arc<Self>> {
         let audience = alarm.audience.as_deref();
         let is_selected = audience.is_some_and(|audience| audience.policies.contains(&self.number))
             || self.takes(&alarm.name, alarm.severity, owner);
-        if audience.is_none_or(|audience| !audience.fallbacks.contains(&self.number)) {
+        let is_unrouted = audience.is_some_and(|audience| audience.fallbacks.contains(&self.number));
+
+        let skips_roles = occasion.has_limits
+            && alarm.source == AlarmSource::System
+            && FOR_OPERATORS.contains(&alarm.name.as_str())
+            && !self.names.as_ref().is_some_and(|names| names.contains(&alarm.name));
+        let is_skipped = |step: &Step| {
+            let is_outside =
+                step.during.as_ref().zip(occasion.local_s).is_some_and(|(during, now_s)| !during.contains(now_s));
+            is_outside || skips_roles && step.to.role().is_some()
+        };
+        if !is_unrouted && (!is_selected || !self.steps.iter().any(is_skipped)) {
             return is_selected.then(|| self.clone());
         }
-        // Another revision, so that the change counts as an edit, and the new step needs an acceptance.
-        let mut policy = Self { revision: !self.revision, ..Self::clone(self) };
+
+        // Another revision, so that each change counts as an edit, and a new step needs an acceptance.
+        let mut policy =
+            Self { revision: if is_unrouted { !self.revision } else { self.revision }, ..Self::clone(self) };
         policy.steps.retain(|_| is_selected);
-        if !policy.steps.iter().any(|step| step.after_ms == 0 && step.to == self.fallback) {
-            policy.steps.push(Step { to: self.fallback.clone(), after_ms: 0, every_ms: 0, repeats: 0 });
+        for (step, bit) in policy.steps.iter_mut().zip((0..u64::BITS).rev()) {
+            step.is_skipped = is_skipped(step);
+            policy.revision ^= u64::from(step.is_skipped) << bit;
+        }
+
+        let after_ms = if is_unrouted { 0 } else { self.first_ms() };
+        let mut first = policy.steps.iter().filter(|step| !step.is_skipped && step.after_ms == after_ms);
+        if !first.any(|step| !is_unrouted || step.to == self.fallback) {
+            policy.steps.push(Step::once(self.fallback.clone(), after_ms));
         }
         Some(Arc::new(policy))
     }
@@ -204,7 +270,7 @@ impl Policy {
             let Target::Role(role) = target else { return None };
             let sites = directory.sites().iter().map(|(site, _)| site).filter(|site| !book.is_staffed(role, site));
             let is_covered = |site: &&str| *site != "default" && self.selector.selects(TwinFields::Site(site));
-            let sites: Vec<&str> = sites.map(twin_core::ids::SiteId::as_str).filter(is_covered).collect();
+            let sites: Vec<&str> = sites.map(SiteId::as_str).filter(is_covered).collect();
             let named = sites[..sites.len().min(SITES_NAMED_MAX)].join(", ");
             let more = if sites.len() > SITES_NAMED_MAX {
                 format!(" and {} more sites", sites.len() - SITES_NAMED_MAX)

@@ -28,23 +28,31 @@ impl AlarmReach {
         Ok(Self { definitions, policies, book, rejected: BTreeSet::new() })
     }
 
-    /// Is there a policy, or a sink for alarms? Without either, people read alarms in the console.
+    /// Is anybody meant to be told of alarms? Otherwise, people read them in the console.
     pub fn is_in_use(&self) -> bool {
-        !self.policies.is_empty() || self.definitions.sinks.iter().any(Sink::sends_alarms)
+        let definitions = &self.definitions;
+        !self.policies.is_empty()
+            || definitions.sinks.iter().any(Sink::sends_alarms)
+            || definitions.has_limits && (definitions.has_watch() || definitions.mail_sink().is_some())
+    }
+
+    /// Does a sink count as a person? One that does not page may be an archive, and counts only where nothing else could be meant.
+    fn is_person(&self, sink: &Sink) -> bool {
+        let is_strict = || self.definitions.has_limits && (!self.policies.is_empty() || self.definitions.has_watch());
+        sink.sends_alarms() && (sink.pages || !is_strict())
     }
 
     /// The reason why a twin's alarm would reach nobody.
     pub fn fault(&self, alarm: &str, severity: Severity, site: &SiteId, twin: TwinFields<'_>) -> Option<&'static str> {
-        let sinks = self.definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(twin));
+        let sinks = self.definitions.sinks.iter().filter(|sink| self.is_person(sink) && sink.selects(twin));
         let policies = self.policies.iter().filter(|policy| policy.takes(alarm, severity, twin));
         let targets = policies.flat_map(|policy| {
-            let first_ms = policy.steps.iter().map(|step| step.after_ms).min();
-            let first = policy.steps.iter().filter(move |step| Some(step.after_ms) == first_ms);
+            let first = policy.steps.iter().filter(|step| step.after_ms == policy.first_ms());
             first.map(|step| &step.to).chain([&policy.fallback])
         });
         let mut routes = sinks.map(is_active).chain(targets.map(|target| self.reaches(target, site))).peekable();
         if routes.peek().is_none() {
-            return Some("no policy or sink takes the alarm");
+            return Some("no policy or paging sink takes the alarm");
         }
         (!routes.any(|is_open| is_open))
             .then_some("the alarm's sinks are paused or missing, or it has nobody in the site whose address works")

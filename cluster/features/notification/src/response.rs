@@ -27,7 +27,7 @@ use crate::feature::Notification;
 use crate::follower::refresh_registry;
 use crate::limits::{LINK_LIFE_MS, LINKS_MAX};
 use crate::look::{key, with_owner};
-use crate::policy::{Policy, Target};
+use crate::policy::{Occasion, Policy, Target};
 use crate::wording::unwatched_devices;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -227,8 +227,9 @@ impl Notification {
         let (definitions, sites) = self.automation.definitions_in_use()?;
         let all = definitions.policies.iter().map(|stored| Policy::of_stored(stored, &sites).map(Arc::new));
         let all: Vec<_> = all.collect::<Result<_, _>>()?;
+        let occasion = Occasion::now(&self.cell, &definitions, &alarm.site)?;
         with_owner(&self.cell, &alarm.site, alarm.twin.as_ref(), |owner| {
-            all.iter().filter_map(|policy| policy.applied_to(&row.alarm, owner)).collect()
+            all.iter().filter_map(|policy| policy.applied_to(&row.alarm, owner, occasion)).collect()
         })
     }
 }

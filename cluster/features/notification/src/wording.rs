@@ -26,6 +26,10 @@ pub fn alarm_words(definitions: &Definitions, alarm: &Alarm, language: Language)
         ];
         let text = |part| ids.iter().flatten().find_map(|id| language.get(&format!("alarm.{id}.{part}")));
         words.title = text("title").map(|title| title.replace("{part}", name.trim_end_matches("-offline")));
+        // Each cause has a headline of its own, so that the end of one alarm is not read as the end of another.
+        if let Some(reason) = text("reason").filter(|_| language.get(&format!("alarm.{name}.title")).is_none()) {
+            words.title = words.title.map(|title| format!("{title}: {reason}"));
+        }
         words.instruction = text("instruction")
             .map(str::to_owned)
             .or_else(|| Some(language.say("There is a technical problem. Tell your IT contact.", &[])));
@@ -130,11 +134,18 @@ impl Wording {
                 let shown = |name: &str| members.get(name).map(plain).unwrap_or_default();
                 let [count, rules, reason] = ["unwatched", "rules", "reason"].map(shown);
                 let devices = if self.unwatched.is_empty() { shown("devices") } else { self.unwatched.join(", ") };
+                let values = [("rules", rules.as_str()), ("count", &count), ("devices", &devices)];
+
+                // The stored reason is English. Other languages have a sentence for each cause.
+                let translated =
+                    language.get(&format!("alarm.{}.reason", alarm.name)).filter(|_| language != Language::default());
+                let reason = translated.map_or(reason, str::to_owned);
                 vec![
-                    language.say(
-                        "Devices not monitored by {rules}: {count} ({devices})",
-                        &[("rules", &rules), ("count", &count), ("devices", &devices)],
-                    ),
+                    if rules.is_empty() {
+                        language.say("Devices: {count} ({devices})", &values)
+                    } else {
+                        language.say("Devices not monitored by {rules}: {count} ({devices})", &values)
+                    },
                     language.say("Reason: {reason}", &[("reason", &reason)]),
                 ]
             }

@@ -11,6 +11,7 @@ use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
 use twin_wires::mailbox::Mailbox;
+use twin_wires::receiver::Receiver;
 
 use crate::fleet::Chain;
 use crate::modbus::Server;
@@ -30,7 +31,8 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     until("the broker", || TcpStream::connect(format!("127.0.0.1:{port}")));
     let mailbox = Mailbox::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let sink_hosts = vec![mailbox.addr.to_string().parse().unwrap()];
+    let monitor = Receiver::start().unwrap();
+    let sink_hosts = [mailbox.addr, monitor.addr].map(|host| host.to_string().parse().unwrap()).into();
     let chain = Chain {
         node: BlockingNode::start(NodeOptions { sink_hosts, ..NodeOptions::local(dir.path().join("data")) }),
         dir,
@@ -49,6 +51,7 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     (5020..=5022).for_each(|port| edit("sites.csv", &format!("tcp://127.0.0.1:{port},"), &format!("{bus},")));
     let apply = |code| {
         let mut command = chain.twinctl("config apply --yes");
+        command.env("HEARTBEAT_URL", format!("http://{}/", monitor.addr));
         let ran = command.arg(&folder).env("MAIL_URL", format!("smtp://{}", mailbox.addr)).output().unwrap();
         assert!(
             ran.status.code() == Some(code) && !String::from_utf8_lossy(&ran.stderr).contains("warning"),
@@ -120,7 +123,7 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     );
     assert!(apply(0).starts_with("+ site store-4\n+ box SN-0004 as gateway store-4/bs-1\n"));
     let _fourth = boot(4);
-    chain.until_shown("alarm list --site store-4", "very-warm");
+    chain.until_shown("alarm list --site store-4", "fridge.temperature.very-high");
     chain.until_shown("--json twin get store-4-fridge-1", r#""temperature":13.1"#);
     assert!(!chain.run("twin list --site store-2").contains("fridge"));
     assert_eq!(apply(0), "the cluster matches the folder\n");

@@ -56,7 +56,8 @@ fn text(response: &Response) -> String {
 /// The operations that accept a site token, besides those on a twin's sections, `postMessages`, and the console's
 /// sign-in and sign-out. The test requires all others to refuse site tokens, so a new operation must do so until it is
 /// confined to the token's site and listed here.
-const LIMITED: [&str; 50] = [
+const LIMITED: [&str; 51] = [
+    "testTwinAlarms",
     "getVocabulary",
     "describeAlarm",
     "listSiteCoverage",

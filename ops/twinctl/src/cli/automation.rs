@@ -28,6 +28,16 @@ pub(crate) enum DefinitionCommand {
     },
 }
 
+/// `twinctl template ...`
+#[derive(Debug, Args)]
+pub(crate) struct TemplateArgs {
+    #[command(subcommand)]
+    pub(crate) command: DefinitionCommand,
+    /// Edit or delete a template with a watch, even if twins go unwatched.
+    #[arg(long, global = true, value_name = "WHAT", value_parser = ["coverage"])]
+    pub(crate) discard: Option<String>,
+}
+
 /// `twinctl rule ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum RuleCommand {
@@ -112,14 +122,22 @@ pub(crate) enum AlarmCommand {
         #[arg(long)]
         partial: bool,
     },
-    /// Acknowledge an alarm. The alarm stays open.
+    /// Show who would be told of each of a twin's alarms now. No alarm opens.
+    Test {
+        /// The twin's id.
+        twin: String,
+        /// Also send the first steps a message that is marked as a test.
+        #[arg(long)]
+        send: bool,
+    },
+    /// Acknowledge an alarm, which stays open. With --note, an ended alarm gets the note.
     #[command(alias = "ack")]
     Acknowledge(AlarmArgs),
     /// Clear an alarm. If its rule is still active, the alarm reopens.
     Clear(AlarmArgs),
 }
 
-/// Names an open alarm.
+/// Names an alarm.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("owner").required(true))]
 pub(crate) struct AlarmArgs {

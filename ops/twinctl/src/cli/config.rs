@@ -46,7 +46,7 @@ pub(crate) enum Discard {
     Queues,
     /// The key of a box, which disconnects it.
     Keys,
-    /// The watch over a value. For an alarm rule or a series, this is needed only after `twinctl coverage enable`.
+    /// The watch over a value. A cluster from an earlier release asks for this only after `twinctl coverage enable`.
     Coverage,
     /// The twins of removed rows, and the twins and boxes of an archived site.
     Devices,

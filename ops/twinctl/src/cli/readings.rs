@@ -31,9 +31,9 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoverageCommand {
-    /// Show the alarms that present lapses would open, and turn coverage on. It stays on, and nodes of earlier releases cannot join afterwards.
+    /// After an upgrade: show what would change, and turn coverage and limits on. They stay on, and nodes of earlier releases cannot join afterwards.
     Enable {
-        /// Only show the alarms.
+        /// Only show what would change.
         #[arg(long)]
         dry_run: bool,
         /// Do not ask.

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::audit::AuditArgs;
-use super::automation::{AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand};
+use super::automation::{
+    AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand, TemplateArgs,
+};
 use super::aws::AwsCommand;
 use super::azure::AzureCommand;
 use super::backup::{BackupArgs, BackupFetchArgs};
@@ -73,8 +75,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Manage templates, which give new twins their values, describe them, and admit devices.
-    #[command(subcommand)]
-    Template(DefinitionCommand),
+    Template(TemplateArgs),
     /// Manage rules, which set desired properties and open alarms while a condition holds.
     #[command(subcommand)]
     Rule(RuleCommand),

@@ -16,6 +16,7 @@ use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
 const ON: &str = "coverage is on: values expire, and lapses, late readings and directly connected devices raise alarms";
+const WITHOUT_LIMITS: &str = "limits are off: watches are refused, and binding limits raise no alarms; once all nodes are upgraded, run `twinctl coverage enable`";
 const OFF: &str = "coverage is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms; run `twinctl coverage enable`";
 
 pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageArgs) -> Result<(), CommandError> {
@@ -32,13 +33,13 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageAr
             };
         }
         let response = client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?;
-        return if output.json { output.document(&response.body) } else { output::line(ON) };
+        return if output.json { output.document(&response.body) } else { show_state(&response.read()?) };
     }
     // A site's token may not read the switch.
     if !output.json
         && let Ok(response) = client.get(ApiPath::new("coverage"))
     {
-        output::line(if response.read::<Coverage>()?.enabled { ON } else { OFF })?;
+        show_state(&response.read()?)?;
     }
     let sites = arguments.site.clone().map_or_else(|| all_sites(client), |site| Ok(vec![site]))?;
     let progress = ProgressBar::new(sites.len() as u64);
@@ -48,7 +49,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageAr
     for site in progress.wrap_iter(sites.iter()) {
         let pairs = pairs_of(client, site)?;
         for of_twin in pairs.chunk_by(|one, other| one.device_id == other.device_id) {
-            let mut rules = of_twin.iter().filter(|pair| pair.kind == "rule").peekable();
+            let mut rules = of_twin.iter().filter(|pair| pair.kind != "series").peekable();
             if rules.peek().is_some() {
                 judged += 1;
                 watched += u64::from(rules.all(|pair| pair.cause.is_none()));
@@ -63,6 +64,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageAr
         output::text(&table(shown))?;
     }
     output::line(&format!("watched: {watched} of {} with an alarm rule", counted(judged, "twin")))
+}
+
+fn show_state(coverage: &Coverage) -> Result<(), CommandError> {
+    output::line(if coverage.enabled { ON } else { OFF })?;
+    if coverage.enabled && !coverage.limits { output::line(WITHOUT_LIMITS) } else { Ok(()) }
 }
 
 fn table(pairs: Vec<CoveragePair>) -> String {

@@ -27,6 +27,7 @@ mod gateway;
 mod group_credentials;
 mod history;
 mod id_list;
+mod limit_ranges;
 mod list_item;
 mod node;
 mod partial;

@@ -25,13 +25,13 @@ pub(super) fn audit(client: &Client, draft: Value) -> Result<ConfigTest, Command
     tested
 }
 
-/// Warns of a draft's effects, and asks before a loss. `losses` are those that the caller has found itself.
+/// Warns of a draft's effects, and asks before a loss. `losses` are those that the caller has found itself. Returns whether a person has agreed to one.
 pub(super) fn check(
     client: &Client,
     output: ResultPrinter,
     draft: Value,
     losses: Vec<String>,
-) -> Result<(), CommandError> {
+) -> Result<bool, CommandError> {
     let (warnings, is_loss) = match audit(client, draft) {
         Ok(tested) => (tested.warnings, tested.loses_coverage || tested.loses_readings),
         // The node is of an earlier release, or the command itself is about to be refused.
@@ -42,7 +42,7 @@ pub(super) fn check(
         Err(error) => return Err(error),
     };
     let asks = (is_loss || !losses.is_empty()) && !output.json;
-    warn(&[losses, warnings].concat(), asks)
+    warn(&[losses, warnings].concat(), asks).map(|()| asks && is_attended())
 }
 
 /// Prints warnings. With `asks`, a person at a terminal must then agree.

@@ -56,7 +56,7 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
     let Some(tags) = body.get("tags") else { return Ok(()) };
     match client.get(ApiPath::new("sites").segment(id)?).and_then(|response| response.read::<Site>()) {
         Ok(site) if json!(site.tags) != *tags => {
-            super::preview::check(client, output, json!({"effects": {"siteTags": {id: tags}}}), Vec::new())
+            super::preview::check(client, output, json!({"effects": {"siteTags": {id: tags}}}), Vec::new()).map(drop)
         }
         Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
         Err(error) => Err(error),

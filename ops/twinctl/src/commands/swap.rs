@@ -20,6 +20,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
     match command {
         DeviceSwapCommand::Replace { old, new, same_model, force } => {
             let body = json!({ "by": new, "sameModel": same_model, "force": force });
+            super::limit_ranges::check_replacement(client, output, &old, &new)?;
             let lost = if output.json { Vec::new() } else { series_without_keep(client, &old) };
             let answer = post(&old, "replace", body.to_string())?;
             if output.json {

@@ -15,9 +15,9 @@ pub(crate) fn with_example() -> LiveNode {
     with_folder("tests/chain-without-convergence")
 }
 
-/// A node that allows the example's mail server, beside a copy of a folder. No test here sends an e-mail.
+/// A node that allows the example's mail server and monitor, beside a copy of a folder. No test here sends an e-mail.
 pub(crate) fn with_folder(folder: &str) -> LiveNode {
-    let sink_hosts = vec!["127.0.0.1:2525".parse().unwrap()];
+    let sink_hosts = ["127.0.0.1:2525", "127.0.0.1:9099"].map(|host| host.parse().unwrap()).into();
     let node =
         LiveNode::start_with(|options| NodeOptions { sink_hosts, runner: RunnerCommand::on_thread(), ..options });
     fs::create_dir(node.operator.path("chain")).unwrap();

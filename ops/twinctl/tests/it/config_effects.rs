@@ -11,7 +11,11 @@ const DRY_RUN: &str = "config apply chain --dry-run";
 fn with_fridges() -> LiveNode {
     let node = with_example();
     write(&node, "probes.toml", "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }\n");
-    assert_eq!(node.run(APPLY).stderr, "");
+    assert_eq!(
+        node.run(APPLY).stderr,
+        "warning: in 3 sites, such as store-1, for a device {site}-fridge-* of template fridge, \
+         no rule opens an alarm just beyond the minimum of temperature: add `watch = true`\n"
+    );
     for (site, celsius) in [("store-1", 4), ("store-3", 14)] {
         node.succeed(&format!("twin put {site}-fridge-1 --site {site}"));
         assert_eq!(
@@ -26,7 +30,6 @@ fn with_fridges() -> LiveNode {
 #[test]
 fn each_loss_is_previewed_and_a_rename_is_none() {
     let node = with_fridges();
-    node.succeed("coverage enable");
     let very_warm = "[rule.very-warm]\nwhere = \"tags.kind = 'fridge'";
     let in_the_north = format!("{very_warm} AND site.tags.region = 'north'");
     let four_series =
@@ -64,11 +67,9 @@ fn each_loss_is_previewed_and_a_rename_is_none() {
 }
 
 #[test]
-fn a_loss_needs_its_flag_only_after_an_explicit_enable_and_then_shows_in_its_site() {
+fn a_loss_needs_its_flag_and_then_shows_in_its_site() {
     let node = with_fridges();
     edit(&node, "devices.toml", "> 12", "> tags.limit");
-    node.fail(DRY_RUN, 0, "warning: 2 twins would lose");
-    node.succeed("coverage enable");
     node.fail(DRY_RUN, 1, "twins could go unwatched");
     node.succeed(&format!("{APPLY} --discard coverage"));
     let listed = node.succeed("coverage --site store-1");
@@ -90,7 +91,7 @@ fn a_sites_new_tags_are_previewed() {
     );
     assert_eq!(node.run(APPLY).stderr, "");
     edit(&node, "sites.csv", "south", "sooth");
-    node.fail(DRY_RUN, 0, "1 twin would lose rule warm (unrouted");
+    node.fail(DRY_RUN, 1, "1 twin would lose rule warm (unrouted");
 }
 
 #[test]
@@ -149,7 +150,6 @@ fn suspicious_values_and_those_that_stay_are_named() {
 #[test]
 fn single_commands_warn_of_their_losses_and_go_on_without_a_terminal() {
     let node = with_fridges();
-    node.succeed("coverage enable");
     node.fail("rule delete very-warm", 0, "warning: 2 twins would lose rule very-warm (it is deleted");
     let rule = |when: &str| {
         json!({"name": "hot", "where": "site.tags.region = 'north'", "when": when, "alarm": {"severity": "critical"}})

@@ -12,11 +12,11 @@ use crate::config::{APPLY, edit, with_folder, write};
 use crate::live_node::LiveNode;
 
 const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys,queues";
-const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,,";
+const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,";
 
-/// The applied example, whose fish fridge has posted a reading.
+/// The applied example of 0.3.0, which has rules and limits in tags, and whose fish fridge has posted a reading.
 fn applied() -> LiveNode {
-    let node = with_folder("../../examples/chain");
+    let node = with_folder("tests/chain-0.3.0");
     write(&node, "probes.toml", "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }\n");
     node.succeed(APPLY);
     assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
@@ -52,7 +52,8 @@ fn an_edit_reaches_all_twins_but_a_value_set_by_hand_stays_or_conflicts() {
 
 #[test]
 fn the_table_of_sites_sets_the_uplink() {
-    let node = applied();
+    let node = with_folder("../../examples/chain");
+    node.succeed(APPLY);
     let modes = || ["store-1", "store-3"].map(|site| node.read(&format!("sites/{site}"))["uplink"]["mode"].clone());
     assert_eq!(modes(), ["each", "one"]);
 
@@ -75,8 +76,7 @@ fn the_table_of_sites_sets_the_uplink() {
 #[test]
 fn careless_edits_change_nothing() {
     let node = applied();
-    node.succeed("coverage enable");
-    let moved = |was: &str| format!("store-3,fridge-2,Fish,5,cold,4,fridge,,{was},bs-1");
+    let moved = |was: &str| format!("store-3,fridge-2,Fish,5,cold,4,fridge,,{was}");
     for (file, old, new, message) in [
         (
             "boxes.toml",
@@ -119,7 +119,7 @@ fn careless_edits_change_nothing() {
 fn the_record_keeps_each_limit_and_names_a_move_in_both_sites() {
     let node = applied();
     node.patch("twins/store-2-fridge-1", json!({"tags": {"limit": 6}}));
-    edit(&node, "devices.csv", FISH, "store-3,fridge-2,Fish fridge,5,cold,4,fridge,-0.4,store-2-fridge-1,bs-1");
+    edit(&node, "devices.csv", FISH, "store-3,fridge-2,Fish fridge,5,cold,4,fridge,-0.4,store-2-fridge-1");
     node.succeed(APPLY);
     assert_eq!(limit(&node, "store-3-fridge-2"), 6);
     node.fail("twin get store-2-fridge-1", 1, "twin-not-found");
@@ -210,7 +210,7 @@ fn going_back_restores_all_values_wherever_either_run_is_interrupted() {
         write(&node, unused, "");
     }
     edit(&node, "boxes.toml", "\"mqtt\"]", "\"mqtt\", 'setpoint']");
-    node.succeed(APPLY_ALL);
+    node.succeed(&format!("{APPLY_ALL},coverage"));
     node.succeed(r#"twin put store-1-label-1 --site store-1 {"desired":{"price":1.99}}"#);
     node.patch("twins/store-1-freezer-1", json!({"tags": {"limit": -15, "asset": "A7"}, "desired": {"setpoint": -21}}));
     node.patch("twins/store-3-fridge-1", json!({"tags": {"limit": null}}));
@@ -271,7 +271,6 @@ fn going_back_restores_all_values_wherever_either_run_is_interrupted() {
 #[test]
 fn a_plan_that_outgrows_one_request_is_previewed_whole() {
     let node = applied();
-    node.succeed("coverage enable");
     let rows: Vec<_> = (10..99).map(|number| format!("store-1,fridge-{number}\n")).collect();
     write(&node, "more.csv", &format!("site,device\n{}", rows.concat()));
     node.succeed(APPLY);

@@ -14,6 +14,7 @@ mod damaged;
 mod doctor;
 mod flags;
 mod history;
+mod limits;
 mod live_node;
 mod nodes;
 mod object_store;

@@ -1,4 +1,4 @@
-//! The demo's rule and behaviours: a fridge gets warm, its fan starts, the store's twin counts it, and its alarm clears.
+//! The demo's watch, rule and behaviours: a fridge gets warm, its fan starts, the store's twin counts it, and its alarm clears.
 
 use std::fmt;
 use std::time::Duration;
@@ -36,31 +36,36 @@ impl fmt::Display for FridgeState {
     }
 }
 
-/// Puts the templates, the rules and a series, unless an earlier run has. Blocks.
+/// Puts the templates with their watches, and the fan's rule, unless an earlier run has. Blocks.
 pub(crate) fn define(rest: &Client) -> anyhow::Result<()> {
-    let words: serde_json::Value = serde_json::from_str(include_str!("definitions.json"))?;
-    let selector = format!("deviceId = '{FRIDGE}'");
+    if rest.definition(DefinitionKind::Template, "fridge")?.is_some() {
+        return Ok(());
+    }
+
+    // The folder of an earlier release may have been reused.
+    rest.send(&Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?).repeatable())?;
+
+    let templates: serde_json::Value = serde_json::from_str(include_str!("definitions.json"))?;
     let temperature = "properties.reported.temperature";
-    let rule = json!({
-        "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
-        "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": words["alarm"], "translations": words["translations"],
+    let fan = json!({
+        "where": format!("deviceId = '{FRIDGE}'"), "when": format!("{temperature} > 8"), "for": "PT2S",
+        "until": format!("{temperature} < 5"), "desired": {"fan": true}, "otherwise": {"fan": false},
     });
-    let branches = json!({
-        "where": format!("tags.kind = 'fridge' AND site != '{SITE}'"), "when": format!("{temperature} > 8"), "for": "PT30M",
-        "alarm": words["alarm"], "translations": words["translations"],
-    });
+
+    // The demo runs for minutes, so its charts need shorter steps than a watch's, and its main fridge a shorter delay.
     let series =
         json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT1M", "keep": "P40D", "decimals": 1});
+    let mut quick = templates["fridge"]["properties"].clone();
+    quick["temperature"]["watch"]["for"] = "PT2S".into();
+
     for (kind, name, body) in [
-        (DefinitionKind::Template, "fridge", words["fridge"].clone()),
-        (DefinitionKind::Template, "label", words["label"].clone()),
-        (DefinitionKind::Rule, "warm", rule),
-        (DefinitionKind::Rule, "warm-in-branch", branches),
         (DefinitionKind::Series, "temperature", series),
+        (DefinitionKind::Rule, "fan", fan),
+        (DefinitionKind::Template, "label", templates["label"].clone()),
+        (DefinitionKind::Template, "door-fridge", json!({"id": FRIDGE, "properties": quick})),
+        (DefinitionKind::Template, "fridge", templates["fridge"].clone()),
     ] {
-        if rest.definition(kind, name)?.is_none() {
-            rest.put_definition(kind, name, &body)?;
-        }
+        rest.put_definition(kind, name, &body)?;
     }
     Ok(())
 }

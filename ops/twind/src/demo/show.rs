@@ -111,7 +111,7 @@ async fn show(
         let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
         let site = asking.send(&request).context("failed to create the main store")?.json()?;
         webhook::define(&asking, &sink_host).context("failed to create the webhook sink")?;
-        fridge::define(&asking).context("failed to create the fridge rule")?;
+        fridge::define(&asking).context("failed to create the fridge templates")?;
         let prepared = prepare(&asking, &site, &folder, gateways)?;
         fridge::define_behaviours(&asking).context("failed to create the fridge behaviours")?;
         anyhow::Ok(prepared)

@@ -1,4 +1,4 @@
-//! A sink that sends the demo's alarms to a receiver in this process.
+//! The sinks that send the demo's alarms and its heartbeat to a receiver in this process.
 
 use std::time::Duration;
 
@@ -23,8 +23,11 @@ pub(crate) fn listen() -> std::io::Result<String> {
     Ok(address)
 }
 
-/// Puts the sink, whose address is new in each run. Blocks.
+/// Puts the sinks, whose address is new in each run. Blocks.
 pub(crate) fn define(rest: &Client, address: &str) -> Result<(), twin_client::Error> {
-    let sink = json!({"format": "webhook", "url": format!("http://{address}/alarms"), "send": ["alarm"]});
-    rest.put_definition(DefinitionKind::Sink, "service-desk", &sink).map(drop)
+    let sink = json!({"format": "webhook", "url": format!("http://{address}/alarms"), "pages": true});
+    rest.put_definition(DefinitionKind::Sink, "service-desk", &sink)?;
+
+    let heartbeat = json!({"format": "heartbeat", "url": format!("http://{address}/ping")});
+    rest.put_definition(DefinitionKind::Sink, "heartbeat", &heartbeat).map(drop)
 }

@@ -70,14 +70,16 @@ fn upgrade_raises_coverage_alarms_only_once_enabled_and_as_previewed() {
         String::from_utf8(command.args(["coverage", "enable"]).args(flags).output().unwrap().stderr).unwrap()
     };
     let preview = "warning: 13 sites would get the critical alarm unwatched-unreadable for 13 twins, such as fridge-0 in store-0 (tags.limit is missing)\n";
-    wait_for("all gateways are back", || enable(&["--dry-run"]), |shown| shown == preview);
+    wait_for("all gateways are back", || enable(&["--dry-run"]), |shown| shown.starts_with(preview));
     std::thread::sleep(SILENCE);
     assert_eq!(node.request("GET", "alarms", None).1["items"], json!([]));
     assert!(receiver.received().is_empty());
-    assert_eq!(enable(&[]), preview);
+    assert!(enable(&[]).starts_with(preview));
     let told = wait_for("the blind stores' alarms", || receiver.received(), |told| told.len() == BLIND);
     assert!(
-        told.iter().all(|message| message.body.contains("Critical: Devices are not monitored (store-")
+        told.iter().all(|message| message
+            .body
+            .contains("Critical: Devices are not monitored: a reading or a limit is unusable (store-")
             && message.body.contains("unwatched-unreadable")),
         "{told:?}"
     );

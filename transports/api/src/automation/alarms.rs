@@ -47,3 +47,54 @@ pub struct Mutes {
     /// The mutes, oldest first.
     pub items: Vec<Mute>,
 }
+
+/// Who would be told of a twin's alarms now.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AlarmTest {
+    /// The alarms of the twin's watches and rules, and those of its faults.
+    pub alarms: Vec<AlarmRoute>,
+    /// The mute or closure that holds all notifications back; null if there is none.
+    pub mute: Option<Mute>,
+    /// The receivers of the test message; empty without `send`.
+    pub sent: Vec<TestMessage>,
+}
+
+/// The way of one alarm to its recipients.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AlarmRoute {
+    /// The alarm's name.
+    pub name: String,
+    /// `warning`, `major` or `critical`.
+    pub severity: String,
+    /// The steps and the fallback of each policy, and the sinks that page. Empty if nobody would be told.
+    pub steps: Vec<RouteStep>,
+}
+
+/// One step of an alarm's route.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct RouteStep {
+    /// The policy; null for a sink that takes the alarm by itself.
+    pub policy: Option<String>,
+    /// The delay; null for the policy's fallback.
+    pub after_seconds: Option<u64>,
+    /// `role NAME`, `sink NAME` or `address`.
+    pub to: String,
+    /// The e-mail addresses in the twin's site.
+    pub addresses: Vec<String>,
+    /// False while the step is outside its `during`.
+    pub in_force: bool,
+}
+
+/// The outcome of a test message.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct TestMessage {
+    /// An e-mail address, or `sink NAME`.
+    pub to: String,
+    /// Why the receiver has not accepted the message; null if it has.
+    pub error: Option<String>,
+}

@@ -23,6 +23,9 @@ pub struct ConfigTest {
     /// Whether readings of a kept series would be deleted.
     #[serde(default)]
     pub loses_readings: bool,
+    /// The series that watches would use. A prune keeps them.
+    #[serde(default)]
+    pub watch_series: Vec<String>,
 }
 
 /// The effect that storing an item would have.

@@ -10,11 +10,14 @@ use serde::{Deserialize, Serialize};
 pub struct Coverage {
     /// Whether coverage is on.
     pub enabled: bool,
-    /// Whether an operator has turned it on, rather than the first alarm rule of a new cluster.
+    /// Whether a loss of coverage must be confirmed.
     pub explicit: bool,
+    /// Whether watches are accepted, and the lapses of binding limits open alarms.
+    #[serde(default)]
+    pub limits: bool,
 }
 
-/// An alarm rule or a series that applies to a twin.
+/// An alarm rule or a series that applies to a twin, or a binding limit with a lapse of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -24,14 +27,14 @@ pub struct CoveragePair {
     pub site: String,
     /// The twin's id.
     pub device_id: String,
-    /// `rule` or `series`.
+    /// `rule`, `series` or `limit`.
     pub kind: String,
-    /// The name of the rule or series.
+    /// The name of the rule or series, or of the limit's template.
     pub name: String,
     /// The severity of a rule's alarm.
     pub severity: Option<String>,
-    /// Null if the pair is watched. Otherwise `pending`, `offline`, `unserved`, `silent`, `unknown`, `unreadable`, `untagged`, `unrouted` or
-    /// `unrecorded`. Later releases may add causes.
+    /// Null if the pair is watched. Otherwise `pending`, `offline`, `unserved`, `silent`, `unknown`, `unreadable`, `untagged`, `unrouted`,
+    /// `unguarded`, `outside` or `unrecorded`. Later releases may add causes.
     pub cause: Option<String>,
     /// The details of the lapse, for people.
     pub reason: Option<String>,

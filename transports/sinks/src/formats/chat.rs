@@ -23,7 +23,7 @@ pub(crate) fn chat(Delivery { site, item, .. }: &Delivery) -> String {
         }
         ItemContent::Reading(_) => format!("Reading from {place}"),
         ItemContent::Gap { dropped, .. } => format!("{dropped} messages about {place} were dropped"),
-        ItemContent::Test => "Test message from Twinmesh".to_owned(),
+        ItemContent::Test => item.text.as_deref().map_or_else(|| "Test message from Twinmesh".to_owned(), literal),
     };
     // A message may have waited for hours.
     let about = if item.is_approximate { "about " } else { "" };

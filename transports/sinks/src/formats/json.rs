@@ -39,7 +39,7 @@ pub(crate) fn json(delivery: &Delivery) -> String {
     let approximate = if item.is_approximate { r#","approximate":true"# } else { "" };
     let text = match &item.content {
         ItemContent::Gap { dropped, .. } => Some(format!("{dropped} messages about site {site} were dropped")),
-        ItemContent::Test => Some("Test message from Twinmesh".to_owned()),
+        ItemContent::Test if item.text.is_none() => Some("Test message from Twinmesh".to_owned()),
         _ => item.text.clone(),
     };
     let text = text.map(|text| format!(r#","text":{}"#, json!(text))).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! All definitions, parsed for use in turns.
 
+use std::sync::Arc;
+
 use twin_core::ids::{DefinitionName, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
@@ -10,7 +12,7 @@ use twin_core::view::Scalar;
 
 use super::filter::Filter;
 use super::series::Series;
-use super::template::Template;
+use super::template::{LimitedProperty, Template};
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
 use super::{Coverage, SinkFormat, StoredDefinition};
 use crate::agenda::Agenda;
@@ -32,7 +34,9 @@ pub struct Definitions {
     restored_revision: u64,
     /// Is [`DefinitionSet::coverage`] on?
     pub has_coverage: bool,
-    /// The rules.
+    /// Do the lapses of binding limits open alarms?
+    pub has_limits: bool,
+    /// The rules, with those of watches.
     pub rules: Vec<Rule>,
     /// The sinks.
     pub sinks: Vec<Sink>,
@@ -43,6 +47,8 @@ pub struct Definitions {
     pub(crate) filters: Vec<Filter>,
     pub(crate) series: Vec<Series>,
     pub(crate) templates: Vec<Template>,
+    /// The properties whose limits may bind.
+    pub(crate) limited: Vec<Arc<LimitedProperty>>,
     pub(super) former_limits: Vec<(WallTime, Template)>,
     pub(super) sites: Option<SiteLookup>,
     /// The definitions that boxes get, each with the `where` of its definition.
@@ -69,11 +75,12 @@ impl Definitions {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
         all.restored_revision = set.restored_revision;
         all.has_coverage = set.coverage != Coverage::Off;
+        all.has_limits = set.coverage == Coverage::Limits;
         for stored in &set.all {
             match stored.kind {
                 DefinitionKind::Rule => all.rules.push(Rule::parse(stored)?),
                 DefinitionKind::Filter => all.filters.push(Filter::parse(stored)?),
-                DefinitionKind::Series => all.series.push(Series::parse(stored)?),
+                DefinitionKind::Series => all.series.push(Series::parse(stored, set.is_series_of_watch(stored))?),
                 DefinitionKind::Sink => all.sinks.push(Sink::parse(stored)?),
                 DefinitionKind::Behaviour => all.behaviours.push(Behaviour::parse(stored)?),
                 DefinitionKind::Policy => all.policies.push(stored.clone()),
@@ -85,6 +92,7 @@ impl Definitions {
         for (until, stored) in &set.former_limits {
             all.former_limits.push((*until, Template::parse(stored)?));
         }
+        all.lower_watches()?;
         all.check_for_loops()?;
         if all.sinks.iter().filter(|sink| sink.format == SinkFormat::Email).nth(1).is_some() {
             return Err(invalid("/format", "a cluster has one email sink: edit the existing one"));
@@ -105,6 +113,9 @@ impl Definitions {
             .chain(self.for_stores.iter_mut().map(|(selector, _)| selector))
             .for_each(|selector| selector.bind(sites));
         self.sites = Some(sites.clone());
+
+        // Watches have copies of their templates' conditions.
+        self.lower_watches().unwrap_or_else(|refusal| unreachable!("the same watches were lowered before: {refusal}"));
         self
     }
 
@@ -131,13 +142,13 @@ impl Definitions {
     /// Should a twin have readings in a series? Without `where`, only a twin that has the property should: not every shelf label.
     pub fn expects_readings(&self, number: u64, twin: TwinFields<'_>) -> bool {
         let is_expected =
-            |series: &Series| series.selector.is_some() || twin.section(SectionKind::Reported, &series.path).is_some();
+            |series: &Series| series.is_meant_for(twin) || twin.section(SectionKind::Reported, &series.path).is_some();
         self.selected_series(twin).any(|series| series.number == number && is_expected(series))
     }
 
     /// Is the series with this number one without `where`?
     pub fn selects_all(&self, number: u64) -> bool {
-        self.series.iter().any(|series| series.number == number && !series.selector.is_some())
+        self.series.iter().any(|series| series.number == number && series.selects_all())
     }
 
     /// Does a series with `keep` or `decimals` select the twin?
@@ -162,7 +173,8 @@ impl Definitions {
         let behaviour = self.behaviours.iter().find(|behaviour| behaviour.selector.selects(twin));
         let has_behaviour_alarm =
             || agenda.alarms.iter().any(|alarm| alarm.is_open() && alarm.source == AlarmSource::Behaviour);
-        selecting.clone().any(|rule| rule.revision > swept)
+        // The deletion of one template can give a twin the watch or the limit of another.
+        selecting.clone().any(|rule| rule.revision > swept || rule.is_of_watch())
             || !agenda.rules.iter().map(|state| &state.name).chain(&agenda.store_rules).all(is_unchanged)
             || agenda.watch.is_some()
             || agenda.heard_until.is_some() && !selecting.any(|rule| matches!(rule.trigger, Trigger::Silence { .. }))
@@ -171,13 +183,13 @@ impl Definitions {
             || behaviour.is_none_or(|own| own.revision > swept) && has_behaviour_alarm()
     }
 
-    fn selected_series<'a>(&'a self, twin: TwinFields<'a>) -> impl Iterator<Item = &'a Series> {
-        self.series.iter().filter(move |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX)
+    pub(crate) fn selected_series<'a>(&'a self, twin: TwinFields<'a>) -> impl Iterator<Item = &'a Series> {
+        self.series.iter().filter(move |series| series.selects(twin)).take(TWIN_SERIES_MAX)
     }
 
-    /// Is there a rule or a series?
+    /// Is there a rule, a series or a binding limit?
     pub fn has_monitoring(&self) -> bool {
-        !self.rules.is_empty() || !self.series.is_empty()
+        !self.rules.is_empty() || !self.series.is_empty() || self.has_binding_limit()
     }
 
     /// Does a rule or a series read a reported value that the twin has, or any while one `is_unknown`? Selecting the twin is not enough: a
@@ -282,7 +294,7 @@ impl Definitions {
             behaviour,
             messages,
             rules: indexes(&self.rules, |rule| rule.selects(twin)).collect(),
-            series: indexes(&self.series, |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX).collect(),
+            series: indexes(&self.series, |series| series.selects(twin)).take(TWIN_SERIES_MAX).collect(),
             sinks: indexes(&self.sinks, |sink| sink.selects(twin)).collect(),
         }
     }

@@ -13,6 +13,7 @@ mod sink;
 mod stored;
 mod template;
 mod versions;
+mod watch_series;
 mod wording;
 
 pub use behaviour::Behaviour;
@@ -23,14 +24,15 @@ pub(crate) use for_store::StoreCatalog;
 pub use messages::MessageMap;
 pub use rule::Rule;
 pub(crate) use rule::{RuleProperty, Trigger};
+pub use schedule::Schedule;
 pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
 pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::Coverage;
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
-pub(crate) use template::draft;
 pub use template::{
-    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX,
+    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX, Side,
     TemplateWords, TwinDescription,
 };
+pub(crate) use template::{LimitedProperty, NoReading, TwinLimit, draft};
 pub use wording::AlarmWords;

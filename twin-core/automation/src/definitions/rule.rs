@@ -18,6 +18,7 @@ use twin_core::value::Value;
 use super::schedule::Schedule;
 use super::{AlarmWords, StoredDefinition};
 use crate::body::{Body, beyond};
+use crate::evaluator::{RuleCondition, Threshold};
 use crate::fields::{Condition, Selector, TwinFields};
 use crate::limits::{DURATION_MS_MAX, RULE_PATCHES_BYTES_MAX, RULE_PROPERTIES_MAX, SILENCE_MS_MIN};
 
@@ -49,7 +50,7 @@ pub struct Rule {
     pub(crate) selector: Selector,
     pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,
-    /// The texts of `when` and `until`.
+    /// The texts of `when` and `until`. The rule of a watch has none.
     pub(crate) when: Option<String>,
     pub(crate) until: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
@@ -63,7 +64,7 @@ pub struct Rule {
 /// The conditions that start and end a rule.
 #[derive(Clone, Debug)]
 pub(crate) enum Trigger {
-    Condition { when: Box<Condition>, until: Option<Box<Condition>>, for_ms: u64 },
+    Condition { when: Box<RuleCondition>, until: Option<Box<RuleCondition>>, for_ms: u64 },
     Silence { for_ms: u64 },
 }
 
@@ -79,6 +80,22 @@ impl Rule {
     /// Does the rule open an alarm?
     pub const fn has_alarm(&self) -> bool {
         self.severity.is_some()
+    }
+
+    /// The comparison that starts the rule of a watch.
+    pub(crate) fn threshold(&self) -> Option<&Threshold> {
+        let Trigger::Condition { when, .. } = &self.trigger else { return None };
+        if let RuleCondition::Threshold(threshold) = &**when { Some(threshold) } else { None }
+    }
+
+    /// Was the rule lowered from a template's watch?
+    pub fn is_of_watch(&self) -> bool {
+        self.threshold().is_some()
+    }
+
+    /// The text of `when`, with the twin's own limit for the rule of a watch.
+    pub(crate) fn when_text(&self, twin: TwinFields<'_>) -> Option<String> {
+        self.when.clone().or_else(|| self.threshold()?.text(twin))
     }
 
     /// Does coverage check the rule? One that reads only tags or desired values needs no device.
@@ -137,9 +154,10 @@ impl Rule {
         Ok(rule)
     }
 
-    /// Does the rule's `where` select the twin?
+    /// Does the rule's `where`, or its watch, select the twin?
     pub fn selects(&self, twin: TwinFields<'_>) -> bool {
-        self.selector.selects(twin)
+        let is_watched = |threshold: &Threshold| matches!(twin, TwinFields::Site(_)) || threshold.limit(twin).is_some();
+        self.selector.selects(twin) && self.threshold().is_none_or(is_watched)
     }
 
     /// Evaluates the starting condition, without `for`; `None`: unknown. `silent_ms` is the time since the device was heard.
@@ -196,10 +214,12 @@ fn trigger(body: &Body<'_>) -> Result<Trigger, Refusal> {
             None => Ok(Trigger::Silence { for_ms }),
         };
     }
-    let when = Condition::parse(body, "when", &SECTIONS)?;
+    let condition = |member| Condition::parse(body, member, &SECTIONS).map(|own| own.map(RuleCondition::Query));
     Ok(Trigger::Condition {
-        when: when.ok_or_else(|| body.invalid("when", "a rule needs a trigger: `when` or `silentFor`"))?.into(),
-        until: Condition::parse(body, "until", &SECTIONS)?.map(Box::new),
+        when: condition("when")?
+            .ok_or_else(|| body.invalid("when", "a rule needs a trigger: `when` or `silentFor`"))?
+            .into(),
+        until: condition("until")?.map(Box::new),
         for_ms: body.duration_ms("for", 0..=DURATION_MS_MAX)?.unwrap_or(0),
     })
 }

@@ -1,4 +1,4 @@
-//! The local times at which a rule may start.
+//! The local times at which a rule may start, or a policy's step applies.
 
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -10,16 +10,16 @@ const DAY_S: i64 = 86_400;
 const WEEK_S: i64 = 7 * DAY_S;
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
-/// A rule's `during`. Times are what the clock on the wall shows, so an hour that summer time skips or repeats is skipped or repeated here.
+/// A `during`. Times are what the clock on the wall shows, so an hour that summer time skips or repeats is skipped or repeated here.
 #[derive(Clone, Debug)]
-pub(crate) struct Schedule {
+pub struct Schedule {
     /// Each period's start in seconds since Monday 00:00, and its length.
     periods: Vec<(i64, i64)>,
 }
 
 impl Schedule {
     /// Parses the member `during`: a period, or an array of periods.
-    pub(super) fn parse(rule: &Body<'_>) -> Result<Option<Self>, Refusal> {
+    pub fn parse(rule: &Body<'_>) -> Result<Option<Self>, Refusal> {
         let at = rule.path("during");
         let given: Vec<_> = match rule.get("during") {
             None => return Ok(None),
@@ -29,7 +29,11 @@ impl Schedule {
             Some(one) => vec![(one, at)],
         };
         if given.is_empty() || given.len() > PERIODS_MAX {
-            return Err(beyond("/during", PERIODS_MAX, format!("during must have 1 to {PERIODS_MAX} periods")));
+            return Err(beyond(
+                rule.path("during").to_string(),
+                PERIODS_MAX,
+                format!("during must have 1 to {PERIODS_MAX} periods"),
+            ));
         }
         let mut periods = Vec::new();
         for (value, at) in given {
@@ -56,7 +60,7 @@ impl Schedule {
     }
 
     /// Is a local time, in seconds since 1970, within a period?
-    pub(crate) fn contains(&self, local_s: i64) -> bool {
+    pub fn contains(&self, local_s: i64) -> bool {
         self.periods.iter().any(|(start_s, length_s)| since(*start_s, local_s) < *length_s)
     }
 

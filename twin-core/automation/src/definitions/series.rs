@@ -1,14 +1,16 @@
 //! The definition of a series.
 
+use std::sync::Arc;
+
 use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
-use super::{DefinitionKind, StoredDefinition};
+use super::{DefinitionKind, LimitedProperty, StoredDefinition};
 use crate::block::BlockLayout;
 use crate::body::{Body, invalid};
-use crate::fields::{Selector, reported_path};
+use crate::fields::{Selector, TwinFields, reported_path};
 use crate::limits::{
     BLOCK_STEPS, DURATION_MS_MAX, SERIES_BLOCKS_MAX, SERIES_DECIMALS_MAX, SERIES_STEP_MS, SERIES_STEPS_MS,
 };
@@ -18,7 +20,12 @@ use crate::limits::{
 pub(crate) struct Series {
     pub(crate) name: DefinitionName,
     pub(crate) number: u64,
-    pub(crate) selector: Selector,
+    pub(super) selector: Selector,
+    /// `where` selects no twin.
+    is_watched_only: bool,
+    pub(super) is_of_watch: bool,
+    /// Set for the series of a watch, which also selects the watched twins.
+    pub(super) watched: Option<Arc<LimitedProperty>>,
     pub(crate) path: Path,
     pub(crate) step_ms: u64,
     /// `None`: the latest 288 points are kept in one row.
@@ -26,8 +33,18 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
-        let body = Body::new(&stored.body, Path::root(), "a series", &["where", "path", "step", "keep", "decimals"])?;
+    pub(super) fn parse(stored: &StoredDefinition, is_of_watch: bool) -> Result<Self, Refusal> {
+        let body = Body::new(
+            &stored.body,
+            Path::root(),
+            "a series",
+            &["where", "path", "step", "keep", "decimals", "watchedOnly"],
+        )?;
+        let is_watched_only = body.flag("watchedOnly")? == Some(true);
+        if is_watched_only && body.get("where").is_some() {
+            return Err(body.invalid("where", "a series with `watchedOnly` has no `where`"));
+        }
+
         let step_ms = body.duration_ms("step", SERIES_STEPS_MS)?.unwrap_or(SERIES_STEP_MS);
         let block_ms = step_ms * BLOCK_STEPS as u64;
         let keep_ms = body.duration_ms("keep", step_ms..=DURATION_MS_MAX.min(SERIES_BLOCKS_MAX * block_ms))?;
@@ -40,10 +57,30 @@ impl Series {
             name: stored.name.clone(),
             number: stored.number,
             selector: Selector::parse(&body)?,
+            is_watched_only,
+            is_of_watch,
+            watched: None,
             path: reported_path(&body, "path", body.text("path")?.ok_or_else(|| body.missing("path"))?)?,
             step_ms,
             blocks: stored.uses_blocks().then_some(layout),
         })
+    }
+
+    pub(crate) fn selects(&self, twin: TwinFields<'_>) -> bool {
+        !self.is_watched_only && self.selector.selects(twin) || self.is_watching(twin)
+    }
+
+    /// Does the series select the twin by a `where` or a watch, so that the twin should have the value?
+    pub(crate) fn is_meant_for(&self, twin: TwinFields<'_>) -> bool {
+        self.selector.is_some() && self.selector.selects(twin) || self.is_watching(twin)
+    }
+
+    pub(super) const fn selects_all(&self) -> bool {
+        !self.is_watched_only && !self.selector.is_some()
+    }
+
+    fn is_watching(&self, twin: TwinFields<'_>) -> bool {
+        self.watched.as_ref().and_then(|property| property.of(twin)?.watch()).is_some()
     }
 }
 

@@ -15,7 +15,7 @@ use crate::fields::{Selector, TwinFields, dotted, reported_path};
 use crate::limits::{READING_BYTES_MAX, READINGS_MAX, TOPIC_BYTES_MAX};
 
 /// The members of a sink. `url`, `token`, `clientKey` and `clientSecret` are secret, and are taken out of the body before it is stored.
-const MEMBERS: [&str; 16] = [
+const MEMBERS: [&str; 17] = [
     "format",
     "url",
     "token",
@@ -32,6 +32,7 @@ const MEMBERS: [&str; 16] = [
     "clientId",
     "clientSecret",
     "scope",
+    "pages",
 ];
 const TOPIC_DEFAULT: &str = "twinmesh/{site}/{twin}/{type}";
 
@@ -181,6 +182,8 @@ pub struct Sink {
     pub target: Option<SinkTarget>,
     /// Why the sink is paused. Items are still queued.
     pub paused: Option<String>,
+    /// A person reads the alarms that the sink sends.
+    pub pages: bool,
     /// The revision of the last edit.
     pub revision: u64,
     pub(super) selector: Selector,
@@ -239,6 +242,9 @@ impl Sink {
             _ if format != SinkFormat::Mqtt && body.get("topic").is_some() => {
                 Some(("topic", "`topic` is allowed only for a sink of format mqtt"))
             }
+            _ if body.flag("pages")? == Some(true) && !send.contains(&ItemKind::Alarm) => {
+                Some(("pages", "`pages` is allowed only for a sink that sends alarms"))
+            }
             _ => None,
         };
         if let Some((member, message)) = problem {
@@ -254,6 +260,7 @@ impl Sink {
             tls: SinkTls::of(&stored.body)?,
             target: stored.target.clone(),
             paused: stored.paused.clone(),
+            pages: body.flag("pages")?.unwrap_or(matches!(format, SinkFormat::Alertmanager | SinkFormat::Chat)),
             revision: stored.revision,
             selector: Selector::parse(&body)?,
             send,

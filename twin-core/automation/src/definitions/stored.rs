@@ -12,7 +12,7 @@ use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
-use super::{Definitions, SinkTarget};
+use super::SinkTarget;
 use crate::body::beyond;
 use crate::limits::{
     BEHAVIOURS_MAX, DEFINITION_BYTES_MAX, DEFINITIONS_BYTES_MAX, FILTERS_MAX, RULES_MAX, SERIES_MAX, SINKS_MAX,
@@ -117,6 +117,8 @@ record! {
         pub coverage: Coverage = Coverage::Off,
         /// The templates whose `min` or `max` was edited, as they were until that time, oldest first.
         pub former_limits: Vec<(WallTime, StoredDefinition)> = Vec::new(),
+        /// The numbers of the series that watches use.
+        pub watch_series: Vec<u64> = Vec::new(),
     }
 }
 
@@ -130,6 +132,8 @@ pub enum Coverage {
     Automatic,
     /// On by an operator's request.
     Explicit,
+    /// Like [`Self::Explicit`], and binding limits are enforced. Needs the named feature `limits`.
+    Limits,
 }
 
 impl DefinitionSet {
@@ -142,6 +146,7 @@ impl DefinitionSet {
             restored_revision: 0,
             coverage: Coverage::Off,
             former_limits: Vec::new(),
+            watch_series: Vec::new(),
         }
     }
 
@@ -173,18 +178,13 @@ impl DefinitionSet {
         };
         let number = old.filter(keeps_data).map_or(revision, |old| old.number);
         let paused = old.filter(|old| old.target == target).and_then(|old| old.paused.clone());
-        let size_bytes = compact_len(&body);
 
         let mut next = self.clone();
         let definition = StoredDefinition { kind, name, number, revision, body, target, paused };
         old.map_or(Ok(()), |old| definition.check_keeps_blocks(old))?;
-        match self.position(kind, &definition.name) {
-            Ok(at) => next.all[at] = definition,
-            Err(at) => next.all.insert(at, definition),
-        }
-        next.check_limits(kind, size_bytes)?;
-        Definitions::compile(&next)?;
-        next.edited(kind, self.has_messages() || next.has_messages());
+        next.insert(definition)?;
+        next.edited(kind, self.has_active_templates() || next.has_active_templates());
+        next.follow_watches()?;
         *self = next;
         Ok(())
     }
@@ -192,9 +192,26 @@ impl DefinitionSet {
     /// Removes a definition. Returns whether it existed.
     pub fn remove(&mut self, kind: DefinitionKind, name: &DefinitionName) -> bool {
         let Ok(at) = self.position(kind, name) else { return false };
-        let removed = self.all.remove(at);
-        self.edited(kind, removed.has_messages());
+        let had_active_templates = self.has_active_templates();
+        self.all.remove(at);
+        self.edited(kind, had_active_templates);
+
+        // A removal needs no new series once `check_removal` has passed.
+        if !self.watch_series.is_empty() {
+            drop(self.follow_watches());
+        }
         true
+    }
+
+    /// Adds or replaces a definition, and checks the bounds.
+    pub(super) fn insert(&mut self, definition: StoredDefinition) -> Result<(), Refusal> {
+        let kind = definition.kind;
+        let size_bytes = compact_len(&definition.body);
+        match self.position(kind, &definition.name) {
+            Ok(at) => self.all[at] = definition,
+            Err(at) => self.all.insert(at, definition),
+        }
+        self.check_limits(kind, size_bytes)
     }
 
     /// Turns coverage on. Twins with a fault are woken, and boxes ask again which values expire.
@@ -241,14 +258,15 @@ impl DefinitionSet {
         self.all.binary_search_by(|definition| (definition.kind, &definition.name).cmp(&(kind, name)))
     }
 
-    fn has_messages(&self) -> bool {
-        self.all.iter().any(StoredDefinition::has_messages)
+    /// Does a template take part in the turns of twins?
+    fn has_active_templates(&self) -> bool {
+        self.all.iter().any(|definition| definition.has_messages() || definition.has_watch())
     }
 
-    fn edited(&mut self, kind: DefinitionKind, has_messages: bool) {
+    pub(super) fn edited(&mut self, kind: DefinitionKind, has_active_templates: bool) {
         self.revision += 1;
-        let is_map = kind == DefinitionKind::Template && has_messages;
-        if is_map || matches!(kind, DefinitionKind::Rule | DefinitionKind::Series | DefinitionKind::Behaviour) {
+        let is_active = kind == DefinitionKind::Template && has_active_templates;
+        if is_active || matches!(kind, DefinitionKind::Rule | DefinitionKind::Series | DefinitionKind::Behaviour) {
             self.sweep_revision = self.revision;
         }
     }

@@ -3,8 +3,11 @@
 mod creation;
 mod description;
 mod limit_history;
+mod limits;
 mod own_limits;
 mod site_tags;
+mod temperature;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +27,9 @@ use twin_core::value::{Members, Number, Value};
 pub use self::description::{DeviceKind, TemplateWords, TwinDescription};
 use self::description::{Translation, short_text};
 pub use self::limit_history::LimitHistory;
+pub use self::limits::Side;
+use self::limits::StatedLimits;
+pub(crate) use self::limits::{LimitedProperty, NoReading, TwinLimit};
 pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
 pub use self::site_tags::SITE_TAG_PREFIX;
 use super::wording::translations;
@@ -35,6 +41,7 @@ use crate::limits::ADMITTED_MAX;
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
     name: DefinitionName,
+    revision: u64,
     pattern: Option<IdPattern>,
     pub(super) selector: Selector,
     /// The text of `where`.
@@ -49,6 +56,8 @@ pub(crate) struct Template {
     properties: Members,
     translations: BTreeMap<&'static str, Translation>,
     limit_tags: Vec<LimitTag>,
+    /// By property.
+    limits: BTreeMap<String, StatedLimits>,
     /// A value has `{site.tags.NAME}`.
     reads_site_tags: bool,
     pub(crate) messages: Option<MessageMap>,
@@ -100,24 +109,29 @@ impl Template {
                 "admit needs an `id` of devices with {site}, such as {site}-fridge-*, because ids are global",
             ));
         }
-        let creates = body.read("create", "true or false", |value| matches!(value, Value::Bool(_)).then_some(value))?;
-        let creates = creates == Some(&Value::Bool(true));
+        let creates = body.flag("create")? == Some(true);
         if creates && admit.is_none() {
             return Err(
                 body.invalid("create", "create needs `admit`, the most such twins of a site, and an `id` with {site}")
             );
         }
         let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
+        let tags = section(&body, SectionKind::Tags)?;
         let mut limit_tags = Vec::new();
+        let mut limits = BTreeMap::new();
         for (name, value) in &properties {
-            limit_tags.extend(LimitTag::parse(name, &description::check(value, body.path("properties").child(name))?)?);
+            let description = description::check(value, body.path("properties").child(name))?;
+            let own_tags = LimitTag::parse(name, &description)?;
+            limits.insert(name.to_string(), StatedLimits::parse(&description, &own_tags, &tags)?);
+            limit_tags.extend(own_tags);
         }
         Ok(Self {
             name: stored.name.clone(),
+            revision: stored.revision,
             pattern,
             selector: Selector::parse(&body)?,
             condition: body.text("where")?.map(str::to_owned),
-            tags: section(&body, SectionKind::Tags)?,
+            tags,
             desired: section(&body, SectionKind::Desired)?,
             admit,
             creates,
@@ -125,6 +139,7 @@ impl Template {
             translations: translations(&body, &["title", "properties"], |one| Translation::parse(one, &properties))?,
             properties,
             limit_tags,
+            limits,
             reads_site_tags: ["tags", "desired"].into_iter().filter_map(|name| body.get(name)).any(site_tags::are_in),
             messages: MessageMap::parse(&stored.name, &body)?,
         })
@@ -260,6 +275,12 @@ impl Definitions {
         let Template { pattern, selector, messages, .. } = &self.templates[at];
         (pattern.is_some() || selector.is_some())
             && messages.as_ref().is_some_and(|map| map.values.reported.contains_key(&**name))
+    }
+
+    /// Does a template for certain twins only select this one?
+    pub(crate) fn has_own_template(&self, id: &TwinId, twin: TwinFields<'_>) -> bool {
+        let mut specific = self.templates.iter().filter(|one| one.pattern.is_some() || one.selector.is_some());
+        specific.any(|template| template.selects_fields(id, twin))
     }
 
     /// A twin whose templates' tags have replaced its own, for conditions to read; `None`: they do not differ.

@@ -39,7 +39,7 @@ impl AlarmWords {
         Ok(all)
     }
 
-    fn parse(body: &Body<'_>) -> Result<Self, Refusal> {
+    pub(super) fn parse(body: &Body<'_>) -> Result<Self, Refusal> {
         let is_filled = |text: &str, chars_max| !text.trim().is_empty() && is_line(text, chars_max);
         let line = |member, chars_max| {
             body.read(member, &format!("one line of 1 to {chars_max} characters"), |value| {

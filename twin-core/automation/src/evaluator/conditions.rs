@@ -30,6 +30,11 @@ impl Rule {
         let value = |kind, path| twin.section(kind, path).and_then(Scalar::to_value);
         let mut details: Members =
             self.reads().filter_map(|(kind, path)| Some((dotted(path).into(), value(kind, path)?))).collect();
+        let own_limit = self.threshold().and_then(|threshold| threshold.limit(twin)?.own(threshold.side, twin));
+        details.extend(
+            own_limit
+                .and_then(|(tag, limit)| Some((tag.into(), limit.to_value().filter(|own| own.as_f64().is_some())?))),
+        );
         if let Trigger::Silence { for_ms } = self.trigger {
             details.insert("silentFor".into(), duration_text::write(for_ms).as_str().into());
         }

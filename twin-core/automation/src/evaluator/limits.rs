@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::json::to_compact;
+use twin_core::path::Path;
 use twin_core::section::SectionKind;
 use twin_core::view::Scalar;
 
-use crate::definitions::{Rule, Trigger};
+use crate::definitions::{APPLIED_TAG, Rule, Trigger};
 use crate::ending::Ending;
 use crate::fields::TwinFields;
 
@@ -31,6 +32,12 @@ impl Limits {
         }
         for (kind, path) in rule.reads().filter(|(kind, _)| *kind != SectionKind::Reported) {
             add(to_compact(&twin.section(kind, path).and_then(Scalar::to_value).unwrap_or_default()).as_bytes());
+        }
+        if let Some(threshold) = rule.threshold() {
+            let offset = Path::from_keys([APPLIED_TAG, "offset", &threshold.property.name]);
+            add(threshold.text(twin).unwrap_or_default().as_bytes());
+            add(to_compact(&twin.section(SectionKind::Tags, &offset).and_then(Scalar::to_value).unwrap_or_default())
+                .as_bytes());
         }
         Self(hasher.finalize().max(1))
     }

@@ -6,6 +6,8 @@
 mod conditions;
 mod holds;
 mod limits;
+mod threshold;
 
 pub(crate) use holds::{RuleWrite, next_write};
 pub(crate) use limits::Limits;
+pub(crate) use threshold::{RuleCondition, Threshold};

@@ -98,7 +98,14 @@ impl Turn<'_, '_> {
         selector: &AlarmSelector,
         note: Note,
     ) -> Result<TwinResponse, Refusal> {
-        let Some(at) = selector.find(&self.agenda.alarms)? else { return Ok(TwinResponse::NotFound) };
+        let Some(at) = selector.find(&self.agenda.alarms)? else {
+            let Some(ended) = selector.find_ended(&self.agenda.alarms, action, &note).cloned() else {
+                return Ok(TwinResponse::NotFound);
+            };
+            self.effects.note = Some(Box::new((ended.clone(), note)));
+            return Ok(TwinResponse::Alarm(self.site.clone(), Box::new(ended)));
+        };
+
         let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
         let is_action = action == AlarmAction::Clear || self.agenda.alarms[at].takes_stamp(&stamp, self.definitions);
         let queued = self.effects.items.len();

@@ -28,7 +28,11 @@ impl Turn<'_, '_> {
     /// Clears the alarm of a rule that ends.
     pub(super) fn clear_rule_alarm(&mut self, rule: &Rule, at: WallTime) {
         let held = self.agenda.rules.iter().find(|state| state.name == rule.name).and_then(|state| state.limits);
-        let ending = Limits::of(rule, TwinFields::Live(self.hooked.twin())).ending(held);
+        let twin = TwinFields::Live(self.hooked.twin());
+        let ending = match Limits::of(rule, twin).ending(held) {
+            Some(Ending::Recovered) if self.definitions.is_still_outside(rule, twin) => Some(Ending::Outside),
+            ending => ending,
+        };
         self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), at, ending);
     }
 

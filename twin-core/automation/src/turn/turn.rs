@@ -5,8 +5,9 @@ use std::cell::OnceCell;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
-use twin_core::merge::ops_of_patch;
+use twin_core::merge::ops_of_patch_at;
 use twin_core::numbers::WallTime;
+use twin_core::op::Op;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
@@ -56,10 +57,15 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn of_change(change: &SectionChange) -> Self {
         let kind = if let ChangeKind::Again(kind) = &change.kind { kind } else { &change.kind };
+        let path = change.at.clone();
         let ops = match kind {
-            ChangeKind::Merge(patch) if change.at.is_root() => Some((&ops_of_patch(patch.clone())[..]).into()),
-            _ => None,
+            ChangeKind::Merge(patch) => Some(ops_of_patch_at(&path, patch.clone())),
+            // All values that remain are those of the change.
+            _ if path.is_root() => None,
+            ChangeKind::Replace(value) => Some(vec![Op::Replace { path, value: value.clone() }]),
+            _ => Some(vec![Op::Remove { path }]),
         };
+        let ops = ops.map(|ops| ops[..].into());
         Self { age_ms: 0, ops, past: None }
     }
 }
@@ -236,6 +242,7 @@ impl<'t, 'h> Turn<'t, 'h> {
             TwinRequest::Sweep => {
                 self.drop_unselected_behaviour();
                 self.import_device_alarms();
+                self.hold_polled_values();
                 TwinResponse::Done
             }
             TwinRequest::PutReminder(new) if self.needs_many_reminders(&new, None) => {

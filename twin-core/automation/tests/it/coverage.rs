@@ -1,7 +1,8 @@
 //! Each cause of a lapse, and the pairs that do not count.
 
 use twin_automation::{
-    Agenda, CoverageFacts, CoveragePair, DefinitionKind, Definitions, DeviceLink, LapseCause, TwinFields, coverage,
+    Agenda, AuditClock, CoverageFacts, CoveragePair, DefinitionKind, Definitions, DeviceLink, LapseCause, TwinFields,
+    coverage,
 };
 use twin_core::alarm::Severity;
 use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
@@ -15,37 +16,47 @@ use crate::fridge::{Fridge, json, sender};
 const HOUR_MS: u64 = 3_600_000;
 const SERIES: &str = r#"{"path": "properties.reported.temperature"}"#;
 
-struct Case {
-    fridge: Fridge,
-    availability: DeviceAvailability,
-    unheard_ms: Option<u64>,
-    link: DeviceLink,
-    route_fault: Option<&'static str>,
+pub(crate) struct Case {
+    pub(crate) fridge: Fridge,
+    pub(crate) availability: DeviceAvailability,
+    pub(crate) unheard_ms: Option<u64>,
+    pub(crate) link: DeviceLink,
+    pub(crate) route_fault: Option<&'static str>,
 }
 
-impl CoverageFacts for Case {
+struct Facts<'a>(&'a Case, Agenda);
+
+impl CoverageFacts for Facts<'_> {
     fn availability(&self) -> &DeviceAvailability {
-        &self.availability
+        &self.0.availability
     }
 
     fn unheard_ms(&self) -> Option<u64> {
-        self.unheard_ms
+        self.0.unheard_ms
     }
 
     fn link(&self) -> DeviceLink {
-        self.link
+        self.0.link
     }
 
     fn has_agent(&self) -> bool {
         false
     }
 
-    fn has_step(&self, series: u64) -> bool {
-        rmp_serde::from_slice::<Agenda>(&self.fridge.agenda).unwrap().step_of(series).is_some()
+    fn agenda(&self) -> Option<&Agenda> {
+        Some(&self.1)
+    }
+
+    fn clock(&self) -> Option<AuditClock> {
+        Some(AuditClock { now: self.0.fridge.now(), speedup: 1 })
+    }
+
+    fn utc_offset_s(&self) -> Option<i32> {
+        Some(0)
     }
 
     fn route_fault(&self, _: &str, _: Severity) -> Option<&'static str> {
-        self.route_fault
+        self.0.route_fault
     }
 }
 
@@ -56,6 +67,10 @@ impl Case {
             r#"{{"where": "tags.kind = 'fridge'", "when": "properties.reported.temperature > {limit}", "alarm": {{"severity": "critical"}}{members}}}"#
         ));
         fridge.report_aged(reported, 0);
+        Self::of(fridge)
+    }
+
+    pub(crate) fn of(fridge: Fridge) -> Self {
         Self {
             fridge,
             availability: DeviceAvailability::default(),
@@ -69,9 +84,10 @@ impl Case {
         Self::new(r#"{"temperature": 4}"#, "8", "")
     }
 
-    fn pairs(&self) -> Vec<CoveragePair> {
+    pub(crate) fn pairs(&self) -> Vec<CoveragePair> {
         let twin = &self.fridge.twin;
-        coverage(&Definitions::compile(&self.fridge.set).unwrap(), twin.id(), TwinFields::Live(twin), self)
+        let facts = Facts(self, rmp_serde::from_slice(&self.fridge.agenda).unwrap());
+        coverage(&Definitions::compile(&self.fridge.set).unwrap(), twin.id(), TwinFields::Live(twin), &facts)
     }
 
     fn causes(&self) -> Vec<&'static str> {

@@ -13,6 +13,7 @@ use twin_automation::{
 use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
 use twin_core::fleet_change::FleetChangedProperty;
+use twin_core::history::Author;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::later_writes::OpenChanges;
@@ -161,6 +162,19 @@ impl Fridge {
         fridge
     }
 
+    /// A twin whose template describes the temperature with these members, in a cluster with limits.
+    pub(crate) fn with_limit(members: &str) -> Self {
+        let mut fridge = Self::new();
+        fridge.set.enable_coverage(twin_automation::Coverage::Limits);
+        fridge.describe(members);
+        fridge
+    }
+
+    pub(crate) fn describe(&mut self, members: &str) {
+        let template = format!(r#"{{"id": "fridge-*", "properties": {{"temperature": {{{members}}}}}}}"#);
+        self.define(DefinitionKind::Template, "fridge", &template);
+    }
+
     pub(crate) fn with_definitions(set: DefinitionSet) -> Self {
         Self { set, ..Self::new() }
     }
@@ -206,10 +220,14 @@ impl Fridge {
         }
     }
 
+    pub(crate) fn now(&self) -> WallTime {
+        WallTime::new(EPOCH_S * 1000 + self.cell.now_ms.cast_signed())
+    }
+
     pub(crate) fn turn(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let definitions = Arc::new(Definitions::compile(&self.set).unwrap());
         let mut automation = TwinAutomation::new(definitions, rmp_serde::from_slice(&self.agenda).unwrap());
-        let now = WallTime::new(EPOCH_S * 1000 + self.cell.now_ms.cast_signed());
+        let now = self.now();
         let context = StepContext {
             now,
             floor: Floor::new(0),
@@ -375,6 +393,14 @@ impl Fridge {
         let change = |patch| Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(patch)) });
         self.turn(TwinCommand::Steer { tags: change(tags), desired: change(desired), precondition: Precondition::None })
             .map(drop)
+    }
+
+    /// Merges a patch into `tags`, with the scope `operate`.
+    pub(crate) fn retag(&mut self, tags: &str) {
+        let tags = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(tags)) });
+        let command = TwinCommand::Steer { tags, desired: None, precondition: Precondition::None };
+        let author = Arc::new(Author { may_operate: true, ..Author::default() });
+        self.turn(command.by(author)).unwrap();
     }
 
     pub(crate) fn desired(&self) -> String {

@@ -2,6 +2,7 @@
 
 mod alarm_contents;
 mod backlog;
+mod backstop;
 mod behaviours;
 mod calls;
 mod coverage;
@@ -26,3 +27,4 @@ mod store_behaviours;
 mod store_box;
 mod store_rules;
 mod sweeps;
+mod watches;

@@ -69,6 +69,8 @@ record! {
         /// The node that an operator last made the active one. The controller does not move the first cell's leadership
         /// away from it.
         pub preferred: Option<ReplicaId> = None,
+        /// Like `is_born_with_coverage`, for the feature `limits`.
+        pub is_born_with_limits: bool = false,
     }
 }
 

@@ -1,4 +1,5 @@
-use LapseCause::{Offline, Pending, Unknown, Unreadable};
+use LapseCause::{Offline, Outside, Pending, Silent, Unguarded, Unknown, Unreadable};
+use twin_automation::CoveragePair;
 
 use super::*;
 use crate::lapses::{LapseCount, SystemAlarm};
@@ -11,6 +12,7 @@ struct Site {
     settled_from: u64,
     muted: BTreeSet<TwinId>,
     system_alarm: Option<SystemAlarm>,
+    delay_ms: Option<u64>,
     others: Vec<Alarm>,
     /// The latest findings, which stay if `keeps_findings`.
     found: SiteLapses,
@@ -27,6 +29,7 @@ impl Site {
             settled_from: 0,
             muted: BTreeSet::new(),
             system_alarm: None,
+            delay_ms: None,
             others: Vec::new(),
             found: SiteLapses::new(),
             keeps_findings: false,
@@ -40,14 +43,15 @@ impl Site {
 
     /// Finds these twins with a cause for some minutes, and returns the notifications.
     fn audit(&mut self, minutes: u64, cause: LapseCause, twins: &[&str]) -> Vec<String> {
-        let example = ("a".parse().unwrap(), "a".parse().unwrap(), String::new());
+        let pair =
+            CoveragePair { name: "a".parse().unwrap(), severity: None, values: vec![], lapse: None, limit: None };
+        let example = ("a".parse().unwrap(), pair);
         let mut count = LapseCount { twins: 0, example, unwatched: Vec::new() };
         for twin in twins {
             let severity = if twin.contains("fridge") { Severity::Critical } else { Severity::Warning };
-            count.add(
-                &twin.parse().unwrap(),
-                Some(Stake { severity, system_alarm: self.system_alarm.clone(), ..Stake::default() }),
-            );
+            let system_alarm = self.system_alarm.clone();
+            let stake = Stake { severity, system_alarm, delay_ms: self.delay_ms, ..Stake::default() };
+            count.add(&twin.parse().unwrap(), Some(stake));
         }
         self.found.retain(|_, _| self.keeps_findings);
         self.found.insert(cause, count);
@@ -85,13 +89,38 @@ const NOTHING: [&str; 0] = [];
 
 #[test]
 fn a_lapse_must_last_for_its_delay_and_two_audits() {
-    for (cause, minutes) in [(Pending, 1500), (Offline, 5), (Unknown, 5), (Unreadable, 1)] {
+    for (cause, minutes) in
+        [(Pending, 1500), (Offline, 5), (Unknown, 5), (Unreadable, 1), (Unguarded, 5), (Outside, 120)]
+    {
         let mut site = Site::new(cause);
         assert_eq!([site.audit(minutes, cause, &["fridge"]), site.audit(1, cause, &[])].concat(), NOTHING);
         assert_eq!(site.audit(2000, cause, &["fridge"]), [format!("{}: critical fridge", 2 * minutes + 1)]);
         assert_eq!(site.audit(1, cause, &[]), [format!("{}: ended", minutes + 2001)]);
         assert_eq!(site.timers, Timers::default());
     }
+}
+
+#[test]
+fn a_value_that_is_too_old_waits_for_its_own_delay() {
+    let mut site = Site { delay_ms: Some(75 * 60_000), ..Site::new(Silent) };
+    assert_eq!(site.audit(100, Silent, &["fridge"]), ["75: critical fridge"]);
+}
+
+#[test]
+fn a_device_that_is_heard_at_last_gets_its_whole_delay_to_send_the_value() {
+    let mut site = Site { delay_ms: Some(25 * 3_600_000), ..Site::new(Pending) };
+    assert_eq!(site.audit(600, Pending, &["fridge"]), NOTHING);
+
+    site.delay_ms = Some(2 * 3_600_000);
+    assert_eq!(site.audit(200, Pending, &["fridge"]), ["720: critical fridge"]);
+}
+
+#[test]
+fn a_probe_that_is_garbled_or_away_now_and_then_does_not_put_off_the_alarm_of_a_warm_fridge() {
+    let mut site = Site::new(Outside);
+    let causes = [Outside, Unreadable, Outside, Offline].repeat(2);
+    let log = causes.into_iter().flat_map(|cause| site.audit(25, cause, &["fridge"]));
+    assert_eq!(log.collect::<Vec<_>>(), ["120: critical fridge"]);
 }
 
 #[test]

@@ -16,12 +16,16 @@ use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
 
-/// Waits for e-mails, and returns each one's recipient and subject. All lapses share a title, so it is replaced by the
+/// Waits for e-mails, and returns each one's recipient and subject. A lapse's title is replaced by the
 /// alarm's name from the link.
 fn mails(mailbox: &Mailbox) -> Vec<String> {
     let line = |mail: &Mail| {
         let name = mail.link().unwrap().split('&').find_map(|pair| pair.strip_prefix("name=")).unwrap();
-        format!("{} {}", mail.to, mail.subject.replace("Devices are not monitored", name))
+        let subject = mail.subject.split_once("Devices are not monitored").map_or_else(
+            || mail.subject.clone(),
+            |(state, rest)| format!("{state}{name}{}", &rest[rest.rfind(" (").unwrap()..]),
+        );
+        format!("{} {subject}", mail.to)
     };
     until(|| mailbox.take(), |mails| !mails.is_empty()).iter().map(line).collect()
 }
@@ -61,14 +65,14 @@ fn retag(client: &Client, fridge: &str, tags: Value) {
 }
 
 /// Advances the clock by `minutes`, and lets a coverage audit run before and after.
-fn pass(clock: &FastClock, minutes: u32) {
+pub(super) fn pass(clock: &FastClock, minutes: u32) {
     let audit = || std::thread::sleep(Duration::from_secs(12));
     audit();
     clock.0.advance(minutes * MINUTE);
     audit();
 }
 
-fn open_alarms(admin: &Client) -> Vec<String> {
+pub(super) fn open_alarms(admin: &Client) -> Vec<String> {
     let open = answered(|| admin.get("alarms"), &[200]);
     open["items"].as_array().unwrap().iter().map(|alarm| alarm["name"].as_str().unwrap().to_owned()).collect()
 }

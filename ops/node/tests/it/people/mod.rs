@@ -3,6 +3,7 @@
 mod alarm_links;
 mod delivery;
 mod lapses;
+mod limits;
 mod notification;
 mod postfix;
 mod record;

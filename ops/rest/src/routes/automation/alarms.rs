@@ -53,7 +53,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "{action}{Owner}Alarm",
             summary = "{Action}s an open alarm of a {owner}",
-            description = "An acknowledged alarm stays open. If the rule of a cleared alarm is still active, it reopens the alarm after its \
+            description = "An acknowledged alarm stays open. With a note, an acknowledgement also takes a recently ended alarm, and adds only the note. If the rule of a cleared alarm is still active, it reopens the alarm after its \
                            `for` duration.",
             params(
                 ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
@@ -117,7 +117,7 @@ pub(crate) struct AlarmBody<'a> {
     details_cut: bool,
     acknowledged: Option<api::AlarmStamp>,
     cleared: Option<api::AlarmStamp>,
-    /// Why the alarm ended: `recovered`, `manual`, `edited`, `deselected`, `deleted`, `device-gone`, `superseded` or `past`. Only `recovered`
+    /// Why the alarm ended: `recovered`, `manual`, `edited`, `deselected`, `deleted`, `device-gone`, `superseded`, `past` or `outside`. Only `recovered`
     /// is an all-clear. Absent while the alarm is open, and if the reason is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
-use twin_automation::{Body, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
+use twin_automation::{Body, Coverage, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
 use twin_automation_engine::{CalendarChange, ProfileChange};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::numbers::WallTime;
@@ -17,7 +17,7 @@ use twin_people::SignIn;
 use twin_transports::frames::fleet::check_serial;
 
 use super::definitions::{COLLECTIONS, store};
-use super::warnings::{lost_readings, midnight_step_warning};
+use super::warnings::{differences_of_limits, lost_readings, midnight_step_warning};
 use crate::RestState;
 use crate::limits::CONFIG_DEFINITIONS_MAX;
 use crate::request::body::{AcceptedContentType, members, read_json};
@@ -51,8 +51,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         });
         read.map(Option::unwrap_or_default)
     };
-    let prunes = body
-        .read("prune", "true or false", |value| if let Value::Bool(prunes) = value { Some(*prunes) } else { None })?;
+    let prunes = body.flag("prune")?;
     let items = objects("definitions")?;
     if items.len() > CONFIG_DEFINITIONS_MAX {
         return Err(beyond(
@@ -75,6 +74,15 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     if effects.as_ref().is_some_and(|effects| effects.enables_coverage) && (!items.is_empty() || prunes == Some(true)) {
         return Err(body.invalid("effects", "enableCoverage cannot be tested together with definitions").into());
     }
+    let mut differences = Vec::new();
+    if effects.as_ref().is_some_and(|effects| effects.enables_coverage)
+        && !before.has_limits
+        && rest.cluster.automation().of_all_sites()?.possible_coverage()? == Coverage::Limits
+    {
+        draft.enable_coverage(Coverage::Limits);
+        differences = differences_of_limits(&before);
+    }
+
     let is_listed = |stored: &StoredDefinition| {
         let is_named = |name: &str| stored.kind == DefinitionKind::SignIn || name == stored.name.as_str();
         items.iter().any(|(kind, name, _)| *kind == stored.kind && is_named(name))
@@ -101,7 +109,13 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         // Yield between items, because each test compiles all definitions.
         tokio::task::yield_now().await;
     }
-    draft.all.retain(|stored| prunes != Some(true) || is_listed(stored));
+    draft.prune(|stored| prunes != Some(true) || is_listed(stored));
+    let watch_series = draft
+        .all
+        .iter()
+        .filter(|stored| draft.is_series_of_watch(stored))
+        .map(|stored| stored.name.to_string())
+        .collect();
     let after = Definitions::compile(&draft)?;
     let mut warnings = lost_readings(&before, &after);
     let loses_readings = !warnings.is_empty();
@@ -123,8 +137,11 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         let health = rest.cluster.cell()?.feature::<Health>();
         preview = health.preview(CoverageDraft { definitions: draft, ..effects }).await?;
     }
-    warnings.extend(preview.warnings);
-    json(StatusCode::OK, &ConfigTest { definitions, sites, warnings, loses_readings, loses_coverage: preview.is_loss })
+    warnings.extend(preview.warnings.into_iter().chain(differences));
+    json(
+        StatusCode::OK,
+        &ConfigTest { definitions, sites, warnings, loses_readings, loses_coverage: preview.is_loss, watch_series },
+    )
 }
 
 /// Parses the member `effects` into a coverage draft that has no definitions yet, and removes its `removedDefinitions`
@@ -144,7 +161,8 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
         let (kind, name) = definition(text).ok_or_else(|| {
             body.invalid("removedDefinitions", "name each definition as COLLECTION/NAME, such as rules/warm")
         })?;
-        definitions.all.retain(|stored| stored.kind != kind || stored.name != name);
+        definitions.check_removal(kind, &name)?;
+        definitions.remove(kind, &name);
     }
     let is_alone = effects.as_object().is_some_and(|members| members.len() == 1);
     let enables = body.read("enableCoverage", "true, and the only member", |value| {

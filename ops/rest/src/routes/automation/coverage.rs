@@ -4,7 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation as api;
-use twin_automation::Coverage;
+use twin_automation::{Coverage, CoveragePair};
 use twin_core::ids::TwinId;
 use twin_health::TwinCoverage;
 
@@ -29,8 +29,8 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("enabling coverage (the request is safe to retry)"),
         openapi(
-            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and lapses, late readings and directly connected devices raise alarms",
-            description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards.",
+            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and lapses, binding limits, late readings and directly connected devices raise alarms",
+            description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards. While a node is too old for limits, the response has `limits: false`.",
             responses((status = 200, description = "Coverage is on", body = api::Coverage), (status = 409, description = "A node is too old")),
         )
     }
@@ -49,10 +49,15 @@ routes! {
 async fn coverage(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let coverage = rest.cluster.automation().of_all_sites()?.definitions().await?.coverage;
-    json(
-        StatusCode::OK,
-        &api::Coverage { enabled: coverage != Coverage::Off, explicit: coverage == Coverage::Explicit },
-    )
+    json(StatusCode::OK, &coverage_body(coverage))
+}
+
+fn coverage_body(level: Coverage) -> api::Coverage {
+    api::Coverage {
+        enabled: level != Coverage::Off,
+        explicit: level >= Coverage::Explicit,
+        limits: level == Coverage::Limits,
+    }
 }
 
 async fn enable_coverage(
@@ -62,8 +67,20 @@ async fn enable_coverage(
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "enabling coverage").await?;
-    rest.cluster.automation().of_all_sites()?.enable_coverage().await?;
-    json(StatusCode::OK, &api::Coverage { enabled: true, explicit: true })
+    let level = rest.cluster.automation().of_all_sites()?.enable_coverage().await?;
+    json(StatusCode::OK, &coverage_body(level))
+}
+
+/// Leaves out the pairs of limits, unless they have a lapse that no earlier pair of the same value has.
+fn listed(pairs: Vec<CoveragePair>) -> Vec<CoveragePair> {
+    let mut listed: Vec<CoveragePair> = Vec::new();
+    for pair in pairs {
+        let repeats = |other: &CoveragePair| other.cause() == pair.cause() && other.values.contains(&pair.values[0]);
+        if pair.limit.is_none() || pair.lapse.is_some() && !listed.iter().any(repeats) {
+            listed.push(pair);
+        }
+    }
+    listed
 }
 
 async fn of_site(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -71,10 +88,10 @@ async fn of_site(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     let after = after.map_err(|_| HttpProblem::bad_request("bad-cursor", "the cursor is not the `next` of a page"))?;
     let page = rest.cluster.automation().site_coverage(&site_id(&request)?, after).await?;
     let items = page.twins.into_iter().flat_map(|TwinCoverage { site, twin, pairs }| {
-        pairs.into_iter().map(move |pair| api::CoveragePair {
+        listed(pairs).into_iter().map(move |pair| api::CoveragePair {
             site: site.to_string(),
             device_id: twin.to_string(),
-            kind: if pair.severity.is_some() { "rule" } else { "series" }.to_owned(),
+            kind: pair.kind().to_owned(),
             name: pair.name.to_string(),
             severity: pair.severity.map(|severity| severity.name().to_owned()),
             cause: pair.cause().map(|cause| cause.name().to_owned()),

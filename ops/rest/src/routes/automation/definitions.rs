@@ -12,6 +12,7 @@ use twin_automation_engine::{CellStatus, Draft, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
+use twin_health::{CoverageDraft, Health};
 use twin_notification::Notification;
 use twin_people::SignIn;
 use utoipa::ToSchema;
@@ -54,12 +55,13 @@ routes! {
         schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, ClaimValue, PolicyInput, TemplateInput],
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
-            description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
+            description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing. \
+                           An edit or deletion of a template with a watch needs the query `discard=coverage` if twins would go unwatched.",
             request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
                 (status = 201, description = "Created", body = DefinitionBody<'_>),
-                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+                (status = 409, description = "A node runs an older release that does not support the definition, or twins would go unwatched"),
             ),
         )
     }
@@ -69,7 +71,11 @@ routes! {
         variants: each_kind,
         openapi(
             tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
-            responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
+            responses(
+                (status = 204, description = "Deleted"),
+                (status = 404, description = "{Kind} not found"),
+                (status = 409, description = "Twins would go unwatched"),
+            ),
         )
     }
 
@@ -218,8 +224,9 @@ impl<'a> DefinitionBody<'a> {
 }
 
 fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
-    QueryParameters::read(request, &[])?;
     let collection = collection(request)?;
+    let may_discard = collection == "templates" && !request.method().is_safe();
+    QueryParameters::read(request, if may_discard { &["discard"] } else { &[] })?;
     let found = COLLECTIONS.into_iter().find(|(name, _)| *name == collection);
     found
         .map(|(_, kind)| kind)
@@ -287,10 +294,47 @@ pub(super) async fn store(
     })
 }
 
+/// Refuses the edit or deletion of a template with a watch if twins would go unwatched, since nothing else holds that intent.
+async fn check_loss(
+    request: &HttpRequest,
+    rest: &RestState,
+    (kind, name): (DefinitionKind, &DefinitionName),
+    body: Option<&Value>,
+) -> Result<(), HttpProblem> {
+    if kind != DefinitionKind::Template {
+        return Ok(());
+    }
+    match QueryParameters::read(request, &["discard"])?.get("discard") {
+        Some("coverage") => return Ok(()),
+        Some(other) => {
+            return Err(HttpProblem::bad_request("bad-parameter", format!("discard must be coverage, not {other:?}")));
+        }
+        None => {}
+    }
+
+    let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
+    if !draft.get(kind, name).is_some_and(|stored| stored.has_watch() && Some(&stored.body) != body) {
+        return Ok(());
+    }
+    match body {
+        Some(body) => drop(Box::pin(store(rest, (kind, name), body.clone(), Some(&mut draft))).await?),
+        None => drop(draft.remove(kind, name)),
+    }
+
+    let draft = CoverageDraft { definitions: draft, ..CoverageDraft::default() };
+    let preview = Box::pin(rest.cluster.cell()?.feature::<Health>().preview(draft)).await?;
+    if !preview.is_loss {
+        return Ok(());
+    }
+    let detail = format!("{}; to allow that, add the parameter discard=coverage", preview.warnings.join("; "));
+    Err(HttpProblem::new(StatusCode::CONFLICT, "loses-coverage", detail))
+}
+
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
     let body = read_definition(&request, payload).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
+    check_loss(&request, &rest, (kind, &name), Some(&body)).await?;
     let outcome = store(&rest, (kind, &name), body, None).await?;
     // Ignore failures of the next two calls: the definition is already stored, and the caller must receive its secret.
     let cells = automation.status().await.unwrap_or_default();
@@ -308,6 +352,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
     bodiless(payload, "deleting a definition").await?;
+    check_loss(&request, &rest, (kind, &name), None).await?;
     let existed = rest.cluster.automation().of_all_sites()?.remove(kind, &name).await?;
     if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(kind, &name)) }
 }

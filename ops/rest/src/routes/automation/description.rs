@@ -119,13 +119,14 @@ pub(super) struct TemplateInput {
     /// `zone`, `each`, `expect`, `twin` and `preset`.
     #[schema(nullable = false, value_type = Option<Object>)]
     messages: Option<()>,
-    /// By language (`en`, `de`, `es` or `zh`): `title`, and `properties` with `title` and `labels`.
+    /// By language (`en`, `de`, `es` or `zh`): `title`, and `properties` with `title`, `labels` and a `watch`'s `instruction` and `actions`.
     #[schema(nullable = false, value_type = Option<Object>)]
     translations: Option<()>,
     /// The heading under which the console lists the devices.
     #[schema(nullable = false, max_length = 64)]
     title: Option<String>,
-    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels`, `list` and `absolute`, each optional.
+    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels`, `list`, `absolute`, `maxAge` and `watch`,
+    /// each optional. `watch` is a boolean, or an object with `for`, `severity`, `critical`, `valid`, `during`, `instruction` and `actions`.
     #[schema(nullable = false, value_type = Option<Object>)]
     properties: Option<()>,
 }
@@ -183,6 +184,7 @@ struct ConfigDefinition {
 
 /// Records the minimum and maximum of a numeric reported property for each time step.
 #[derive(ToSchema)]
+#[schema(rename_all = "camelCase")]
 pub(super) struct SeriesInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
@@ -208,6 +210,9 @@ pub(super) struct SeriesInput {
     /// Rounds values to this many decimal places, which makes them smaller to store; exact by default.
     #[schema(nullable = false, maximum = 6)]
     decimals: Option<u8>,
+    /// Selects only the twins that have a watch of the property. Set for the series that a watch has created.
+    #[schema(nullable = false)]
+    watched_only: Option<bool>,
 }
 
 /// Delivers alarms, events, reminders and readings to another system.
@@ -229,6 +234,9 @@ pub(super) struct SinkInput {
     /// Any of `alarm`, `event` and `reminder`. Without `send`, a sink with `readings` sends no alarms, and any other sends only alarms.
     #[schema(nullable = false)]
     send: Option<Vec<String>>,
+    /// Whether a person reads the alarms that the sink sends. True by default for `alertmanager` and `chat`.
+    #[schema(nullable = false)]
+    pages: Option<bool>,
     /// Reported properties to send whenever they are reported.
     #[schema(nullable = false, max_items = 16)]
     readings: Option<Vec<String>>,

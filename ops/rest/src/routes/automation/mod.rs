@@ -1,6 +1,7 @@
 //! Rules, filters, series, sinks, behaviours, alarms, mutes, reminders and reports.
 
 mod alarm_page;
+mod alarm_test;
 pub(crate) mod alarms;
 pub(crate) mod behaviours;
 mod calls;
@@ -49,5 +50,6 @@ pub(crate) fn routes() -> Vec<Route> {
         .map(description::with_name_parameter)
         .chain(alarms::routes())
         .chain(alarm_page::routes())
+        .chain(alarm_test::routes())
         .collect()
 }

@@ -99,6 +99,9 @@ struct PolicyStep {
     /// The maximum number of repetitions.
     #[schema(nullable = false)]
     count: Option<u32>,
+    /// The periods of the site's local time in which the step applies, as in a rule.
+    #[schema(nullable = false, value_type = Option<serde_json::Value>)]
+    during: Option<()>,
 }
 
 /// The recipient of a notification. Set exactly one of the members.

@@ -38,7 +38,7 @@ routes! {
 #[derive(Serialize, ToSchema)]
 struct Vocabulary<'a> {
     /// The templates that describe properties, ordered by name. If several set the same member of a description, the
-    /// first one wins.
+    /// first one wins. The description of a binding limit has `binding: true`.
     templates: Vec<TemplateTexts<'a>>,
     /// The alarms of rules, by name.
     alarms: BTreeMap<String, AlarmTexts>,

@@ -1,5 +1,7 @@
 //! Finds likely mistakes in a definition that is valid by itself.
 
+use std::collections::BTreeSet;
+
 use twin_automation::{BlockLayout, DefinitionKind, Definitions, StoredDefinition};
 use twin_automation_engine::{CellStatus, SiteZone};
 use twin_core::duration_text;
@@ -53,7 +55,43 @@ pub(super) async fn warnings(
         _ => Vec::new(),
     };
     warnings.extend(idle_warning(definition, cells).map(str::to_owned));
+    warnings.extend(limit_warnings(definition, cells));
     Ok(warnings)
+}
+
+/// The weaknesses that the cells' audits have found in a template's binding limits.
+fn limit_warnings(template: &StoredDefinition, cells: &[(String, Option<CellStatus>)]) -> BTreeSet<String> {
+    let audits = cells.iter().filter_map(|(_, cell)| {
+        cell.as_ref().and_then(|cell| cell.audit.as_ref().filter(|audit| audit.revision >= cell.revision))
+    });
+    let own = audits
+        .flat_map(|audit| &audit.limit_warnings)
+        .filter(|(name, _)| template.kind == DefinitionKind::Template && *name == template.name);
+    own.map(|(_, warning)| warning.clone()).collect()
+}
+
+/// The ways in which these definitions will work differently once limits are enabled, apart from the alarms of present lapses.
+pub(super) fn differences_of_limits(definitions: &Definitions) -> Vec<String> {
+    let mut lines = Vec::new();
+
+    if !definitions.policies.is_empty() {
+        let archives = definitions.sinks.iter().filter(|sink| sink.sends_alarms() && !sink.pages);
+        lines.extend(archives.map(|sink| {
+            format!("sink {} would no longer count as a person: if somebody reads it, set `pages = true`", sink.name)
+        }));
+        lines.push(
+            "behaviour-failed, rule-failed and template-failed would skip steps to roles, unless a policy names them in `alarms`".to_owned(),
+        );
+        lines.push(
+            "box-fault would wait five minutes, and an outage would be muted while all its devices are".to_owned(),
+        );
+    }
+    if definitions.has_binding_limit() {
+        lines.push("an alarm that ends while its value is beyond a binding limit would end as `outside`, which is no all-clear".to_owned());
+        lines
+            .push("devices that were replaced, disabled or never registered would be reported within hours".to_owned());
+    }
+    lines
 }
 
 /// Warns of a rule that applies to no twin, or a policy that matches no rule's alarm, according to the coverage audits

@@ -12,7 +12,7 @@ macro_rules! modules {
 }
 
 const MODULES: &[(&str, &str)] = &modules! {
-    "access" "alarm" "alarm-words" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster"
+    "access" "alarm" "alarm-test" "alarm-words" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster"
     "columns" "coverage" "csv" "definition-forms" "definitions" "device" "device-list" "device-pages" "firmware"
     "first-steps" "frame" "kinds" "limits" "list-memory" "live" "mutes" "node" "now" "open-alarms" "overruled-edits"
     "parts" "people" "preferences" "preview" "price-check" "price-list" "progress" "report" "report-chart"
@@ -64,7 +64,7 @@ fn add(name: &str, added: &mut Vec<&'static str>, script: &mut String) {
     );
 }
 
-/// Removes indentation, and comments that occupy whole lines. Preserves line numbers.
+/// Removes indentation, type annotations, and comments that occupy whole lines. Preserves line numbers.
 fn without_comments(script: &str) -> String {
     let mut kept = String::new();
     let mut rest = script;
@@ -75,7 +75,14 @@ fn without_comments(script: &str) -> String {
             rest = after;
         } else {
             let code = line.trim_start_matches(' ');
-            kept.push_str(if code.starts_with("//") { "\n" } else { code });
+            let mut code = if code.starts_with("//") { "\n" } else { code };
+            while let Some((before, annotation)) = code.split_once("/** @type {")
+                && let Some((_, after)) = annotation.split_once("} */")
+            {
+                kept.push_str(before);
+                code = after.trim_start_matches(' ');
+            }
+            kept.push_str(code);
             rest = &rest[line.len()..];
         }
     }
@@ -108,8 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn only_comments_on_lines_of_their_own_are_removed() {
+    fn only_annotations_and_comments_on_lines_of_their_own_are_removed() {
         let script = "/** a */\n  /**\n   * b\n   */\nf(/** c */ x);\n/** @type {T} */ (y);\n  // d\n  g('//');\n";
-        assert_eq!(without_comments(script), "\n\n\n\nf(/** c */ x);\n/** @type {T} */ (y);\n\ng('//');\n");
+        assert_eq!(without_comments(script), "\n\n\n\nf(/** c */ x);\n(y);\n\ng('//');\n");
     }
 }

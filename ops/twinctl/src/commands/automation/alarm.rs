@@ -22,6 +22,7 @@ pub(in crate::commands) fn run(
             let heading = ["SITE", "TWIN", "ALARM", "SEVERITY", "OPENED", "STATE", "DETAILS"];
             return list_partially(client, output, &filter.path(), PartialList::new(partial), &heading, add_row);
         }
+        AlarmCommand::Test { twin, send } => return super::alarm_test::run(client, output, &twin, send),
         AlarmCommand::Acknowledge(alarm) => (alarm, "acknowledge", "acknowledged"),
         AlarmCommand::Clear(alarm) => (alarm, "clear", "cleared"),
     };
@@ -32,6 +33,8 @@ pub(in crate::commands) fn run(
         Some(note) => request.json(serde_json::json!({ "note": note }).to_string()),
         None => request,
     })?;
+    let has_ended = action == "acknowledge" && response.read::<Alarm>().is_ok_and(|alarm| alarm.cleared.is_some());
+    let done = if has_ended { "it has ended; the note was added" } else { done };
     report(output, &response.body, &format!("alarm {name} of {owner}: {done}"))
 }
 

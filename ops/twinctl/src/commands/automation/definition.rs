@@ -6,7 +6,7 @@ use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest
 
 use super::pem_files::with_pem_files;
 use super::{list, report};
-use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand};
+use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand, TemplateArgs};
 use crate::client::{Client, SuccessResponse};
 use crate::commands::{body, config, preview};
 use crate::failure::CommandError;
@@ -112,10 +112,10 @@ pub(in crate::commands) fn filter(
 pub(in crate::commands) fn template(
     client: &Client,
     output: ResultPrinter,
-    command: DefinitionCommand,
+    TemplateArgs { command, discard }: TemplateArgs,
 ) -> Result<(), CommandError> {
     Collection { kind: DefinitionKind::Template, noun: "template", on_delete: "; twins keep their values" }
-        .run(client, output, command)
+        .run_discarding(client, output, command, discard.is_some())
 }
 
 /// Carries out `twinctl role ...`.
@@ -220,16 +220,16 @@ impl Collection {
         self.kind.path().segment(name)
     }
 
-    /// Shows the effects of a definition's new body on coverage; `None`: it is deleted.
+    /// Shows the effects of a definition's new body on coverage; `None`: it is deleted. Returns whether a person has agreed to a loss.
     fn preview(
         &self,
         client: &Client,
         output: ResultPrinter,
         name: &str,
         body: Option<Value>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<bool, CommandError> {
         let kind = match self.kind {
-            DefinitionKind::Filter => return Ok(()),
+            DefinitionKind::Filter => return Ok(false),
             DefinitionKind::Series => "series".to_owned(),
             DefinitionKind::Policy => "policies".to_owned(),
             _ => format!("{}s", self.noun),
@@ -247,6 +247,17 @@ impl Collection {
     }
 
     fn run(&self, client: &Client, output: ResultPrinter, command: DefinitionCommand) -> Result<(), CommandError> {
+        self.run_discarding(client, output, command, false)
+    }
+
+    /// With `discards`, the edit of a watch may leave twins unwatched.
+    fn run_discarding(
+        &self,
+        client: &Client,
+        output: ResultPrinter,
+        command: DefinitionCommand,
+        discards: bool,
+    ) -> Result<(), CommandError> {
         let noun = self.noun;
         match command {
             DefinitionCommand::List if self.kind == DefinitionKind::Sink => {
@@ -265,11 +276,12 @@ impl Collection {
             DefinitionCommand::Put { name, body } => {
                 let path = self.path(&name)?;
                 let body = body::read(&body)?;
+                let mut is_agreed = discards;
                 if let Ok(Value::Object(mut members)) = serde_json::from_str(&body) {
                     members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
-                    self.preview(client, output, &name, Some(members.into()))?;
+                    is_agreed |= self.preview(client, output, &name, Some(members.into()))?;
                 }
-                let response = client.ask(Request::new(Method::PUT, path).json(body))?;
+                let response = edit(client, path, is_agreed, |path| Request::new(Method::PUT, path).json(&body))?;
                 let definition: Definition = response.read()?;
                 print_warnings(&definition);
                 let mut message =
@@ -295,11 +307,29 @@ impl Collection {
             }
             DefinitionCommand::Delete { name } => {
                 let path = self.path(&name)?;
-                self.preview(client, output, &name, None)?;
-                client.ask(Request::new(Method::DELETE, path))?;
+                let is_agreed = self.preview(client, output, &name, None)? || discards;
+                edit(client, path, is_agreed, |path| Request::new(Method::DELETE, path))?;
                 report(output, "", &format!("{noun} {name}: deleted{}", self.on_delete))
             }
         }
+    }
+}
+
+/// Sends an edit. The node refuses one that leaves twins without their watch, unless that `is_agreed`.
+fn edit(
+    client: &Client,
+    path: ApiPath,
+    is_agreed: bool,
+    request: impl Fn(ApiPath) -> Request,
+) -> Result<SuccessResponse, CommandError> {
+    match client.ask(request(path.clone()).wait_longer(QUESTION_TIMEOUT)) {
+        Err(CommandError::Refused(problem)) if problem.is("loses-coverage") && is_agreed => {
+            client.ask(request(path.query("discard", "coverage")))
+        }
+        Err(CommandError::Refused(problem)) if problem.is("loses-coverage") => Err(CommandError::NotApplied(
+            "nothing was changed, because twins could go unwatched: to allow that, add --discard coverage".to_owned(),
+        )),
+        response => response,
     }
 }
 

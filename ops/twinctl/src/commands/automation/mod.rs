@@ -1,6 +1,7 @@
 //! `twinctl rule`, `filter`, `series`, `sink`, `behaviour`, `alarm`, `reminder`, and the commands for people and their notification.
 
 mod alarm;
+mod alarm_test;
 mod behaviour;
 mod code_file;
 mod definition;

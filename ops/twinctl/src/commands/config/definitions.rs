@@ -16,6 +16,13 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
     Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
 }
 
+/// The path for the edit or deletion of a `stored` definition. The plan as a whole has been checked for a loss of coverage.
+fn edit_path(kind: Kind, name: &str, stored: &Value) -> Result<ApiPath, CommandError> {
+    let mut descriptions = stored["properties"].as_object().into_iter().flat_map(|all| all.values());
+    let has_watch = descriptions.any(|description| description.get("watch").is_some());
+    Ok(path(kind, name)?.query_if("discard", has_watch.then_some("coverage")))
+}
+
 /// Adds the steps that create and change definitions to a plan. Returns each definition with its item for a test of the whole folder.
 pub(super) fn puts<'a>(
     client: &Client,
@@ -32,6 +39,9 @@ pub(super) fn puts<'a>(
     for group in std::iter::once(&others[..]).chain(behaviours.chunks(1)) {
         let definitions: Value = group.iter().map(|one| item(one, &one.body)).collect();
         let tested: ConfigTest = test(client, json!({"definitions": definitions, "prune": prunes}))?;
+        if !group.iter().any(is_behaviour) {
+            plan.watch_series = tested.watch_series;
+        }
         for (definition, tested) in group.iter().zip(tested.definitions) {
             if let Some(problem) = problem_of(definition, &tested) {
                 problems.push(problem);
@@ -90,7 +100,9 @@ fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Re
         subject: definition.title(),
         details,
         discards: discarded_by_edit(definition.kind, &before, &after),
-        request: Some(Request::new(Method::PUT, path(definition.kind, &definition.name)?).json(&definition.body)),
+        request: Some(
+            Request::new(Method::PUT, edit_path(definition.kind, &definition.name, &before)?).json(&definition.body),
+        ),
     }))
 }
 
@@ -105,24 +117,27 @@ fn discarded_by_edit((noun, _): Kind, before: &Value, after: &Value) -> Option<D
     }
 }
 
-/// The steps that delete the definitions which the folder lacks, a policy before its roles and sinks.
-pub(super) fn deletions(client: &Client, all: &[FolderDefinition]) -> Result<Vec<Step>, CommandError> {
+/// The steps that delete the definitions which the folder lacks, a policy before its roles and sinks. The series of watches stay.
+pub(super) fn deletions(
+    client: &Client,
+    all: &[FolderDefinition],
+    watch_series: &[String],
+) -> Result<Vec<Step>, CommandError> {
     let mut steps = Vec::new();
     for kind in KINDS.into_iter().rev() {
-        let names: Vec<String> = match client.get(path(kind, "")?) {
-            Err(CommandError::Refused(problem)) if problem.is("definition-not-found") => Vec::new(),
-            Ok(_) if kind.0 == "sign-in" => vec![String::new()],
-            response => {
-                let list: Value = response?.read()?;
-                list["items"]
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .filter_map(|item| item["name"].as_str().map(str::to_owned))
-                    .collect()
-            }
+        let list: Value = match client.get(path(kind, "")?) {
+            Err(CommandError::Refused(problem)) if problem.is("definition-not-found") => Value::Null,
+            Ok(_) if kind.0 == "sign-in" => json!({"items": [{"name": ""}]}),
+            response => response?.read()?,
         };
-        for name in names.iter().filter(|name| !all.iter().any(|one| one.kind == kind && one.name == **name)) {
+        let is_kept = |name: &str| {
+            all.iter().any(|one| one.kind == kind && one.name == name)
+                || kind.0 == "series" && watch_series.iter().any(|own| own == name)
+        };
+
+        let items =
+            list["items"].as_array().into_iter().flatten().filter_map(|item| Some((item["name"].as_str()?, item)));
+        for (name, item) in items.filter(|(name, _)| !is_kept(name)) {
             steps.push(Step {
                 action: Action::Delete,
                 subject: format!("{} {name}", kind.0).trim_end().to_owned(),
@@ -133,7 +148,7 @@ pub(super) fn deletions(client: &Client, all: &[FolderDefinition]) -> Result<Vec
                     "sink" => Some(Discard::Queues),
                     _ => None,
                 },
-                request: Some(Request::new(Method::DELETE, path(kind, name)?)),
+                request: Some(Request::new(Method::DELETE, edit_path(kind, name, item)?)),
             });
         }
     }

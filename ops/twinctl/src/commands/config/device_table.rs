@@ -126,9 +126,6 @@ pub(super) fn read(
     folder: &mut Folder,
     problems: &mut Problems,
 ) -> Result<(), String> {
-    if folder.converge.is_none() {
-        return Err("a table of devices needs the table [converge] in a .toml file".to_owned());
-    }
     let mut columns: Vec<(usize, Rc<Column>)> = Vec::new();
     for (at, header) in headers.iter().enumerate() {
         let Some(new) = column(header, rows.iter().map(|(_, cells)| cells[at].as_str()), folder)? else { continue };

@@ -20,5 +20,5 @@ mod steps;
 mod toml_file;
 mod variables;
 
-pub(super) use new_twins::check_template;
+pub(super) use new_twins::{check_template, stored_bodies_of};
 pub(super) use steps::{apply, test};

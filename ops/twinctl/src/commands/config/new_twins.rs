@@ -18,11 +18,15 @@ use crate::commands::change::counted;
 use crate::failure::CommandError;
 
 /// The kinds that decide what a new twin gets, each with its collection.
-const KINDS: [(DefinitionKind, &str); 3] =
-    [(DefinitionKind::Template, "templates"), (DefinitionKind::Filter, "filters"), (DefinitionKind::Rule, "rules")];
+const KINDS: [(DefinitionKind, &str); 4] = [
+    (DefinitionKind::Series, "series"),
+    (DefinitionKind::Template, "templates"),
+    (DefinitionKind::Filter, "filters"),
+    (DefinitionKind::Rule, "rules"),
+];
 
 /// Definitions by kind and name.
-pub(super) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
+pub(in crate::commands) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
 /// Returns the warnings. Only a site without a tag that its templates read is a problem.
 pub(super) fn check(
@@ -147,6 +151,11 @@ fn try_in_sites(
             if let Some(Err(refusal)) = create(&id) {
                 warn(format!("a new device {pattern} would get no values from its templates: {refusal}"));
             }
+            let known = before.limit_warnings(&id, &site);
+            for (template, warning) in after.limit_warnings(&id, &site).into_iter().filter(|new| !known.contains(new)) {
+                warn(format!("for a device {pattern} of template {template}, {warning}"));
+            }
+
             let kept = alarm_rules(after, &id, &site);
             let is_lost =
                 |name: &DefinitionName| !kept.contains(name) && after.rules.iter().any(|rule| rule.name == *name);
@@ -173,16 +182,22 @@ fn try_in_sites(
 }
 
 pub(super) fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
-    let mut bodies = Bodies::new();
-    for (kind, collection) in KINDS {
-        let stored: Value = client.get(ApiPath::new(collection))?.read()?;
-        for item in stored["items"].as_array().into_iter().flatten() {
-            let mut members = item.as_object().cloned().unwrap_or_default();
-            members.retain(|member, _| !["name", "revision", "cells", "warnings"].contains(&member.as_str()));
-            bodies.insert((kind, item["name"].as_str().unwrap_or_default().to_owned()), members.into());
-        }
-    }
-    Ok(bodies)
+    let of_kinds = KINDS.into_iter().map(|kind| stored_bodies_of(client, kind)).collect::<Result<Vec<_>, _>>()?;
+    Ok(of_kinds.into_iter().flatten().collect())
+}
+
+/// Reads the definitions of one kind, given with its collection.
+pub(in crate::commands) fn stored_bodies_of(
+    client: &Client,
+    (kind, collection): (DefinitionKind, &'static str),
+) -> Result<Bodies, CommandError> {
+    let stored: Value = client.get(ApiPath::new(collection))?.read()?;
+    let body = |item: &Value| {
+        let mut members = item.as_object().cloned().unwrap_or_default();
+        members.retain(|member, _| !["name", "revision", "cells", "warnings"].contains(&member.as_str()));
+        ((kind, item["name"].as_str().unwrap_or_default().to_owned()), members.into())
+    };
+    Ok(stored["items"].as_array().into_iter().flatten().map(body).collect())
 }
 
 pub(super) fn compile(bodies: Bodies, chain: &Chain) -> Option<Definitions> {

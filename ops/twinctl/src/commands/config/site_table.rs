@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use twin_price_list::read_table;
 use twin_table_file::cell;
 
+use super::converge::Settings;
 use super::folder::{Folder, Place, Problems};
 
 const COLUMNS: [&str; 10] =
@@ -63,10 +64,11 @@ pub(super) fn read(
     if has("site") == 0 {
         return Err((*line, no_header()));
     }
+    if has("device") > 0 || has("archived") > 0 {
+        folder.converge.get_or_insert_with(|| Settings::implied(Place(file.to_owned(), *line)));
+    }
     if has("device") > 0 {
         return super::device_table::read(file, headers, rows, folder, problems).map_err(|why| (*line, why));
-    } else if has("archived") > 0 && folder.converge.is_none() {
-        return Err((*line, "the column `archived` needs the table [converge] in a .toml file".to_owned()));
     }
     folder.lists_boxes |= has("serial") > 0;
     for (line, cells) in rows {

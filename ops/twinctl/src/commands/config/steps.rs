@@ -51,6 +51,8 @@ pub(super) struct Plan {
     pub(super) exceptions: Vec<String>,
     /// The steps need `--discard coverage`.
     pub(super) discards_coverage: bool,
+    /// The series that the folder's watches use.
+    pub(super) watch_series: Vec<String>,
 }
 
 /// Has the node test a part of the folder.
@@ -91,7 +93,9 @@ pub(in crate::commands) fn apply(
     let mut problems = Problems::new();
     let folder = Folder::read(&arguments.folder, &mut problems)?;
     if folder.converge.is_none() && !arguments.overwrite.is_empty() {
-        return Err(CommandError::Usage("--overwrite needs the table [converge] in the folder".to_owned()));
+        return Err(CommandError::Usage(
+            "--overwrite needs a table of devices, or [converge], in the folder".to_owned(),
+        ));
     }
     let (shown, mut convergence) = plan(client, arguments, &folder, problems)?;
     shown.show(output)?;
@@ -164,7 +168,7 @@ fn plan<'a>(
     let mut chain = Chain::read(client)?;
     let mut plan = chain.site_steps(client, &folder.rows, &mut problems)?;
     let items = definitions::puts(client, folder, arguments.prune, &mut plan, &mut problems)?;
-    let mut deletions = definitions::deletions(client, &folder.definitions)?;
+    let mut deletions = definitions::deletions(client, &folder.definitions, &plan.watch_series)?;
     deletions.extend(chain.box_deletions(folder)?);
     if arguments.prune {
         plan.steps.append(&mut deletions);

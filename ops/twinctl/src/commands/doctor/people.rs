@@ -29,9 +29,12 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
             )?;
         }
     }
-    for (kind, noun) in
-        [(DefinitionKind::Role, "role"), (DefinitionKind::Policy, "policy"), (DefinitionKind::Rule, "rule")]
-    {
+    for (kind, noun) in [
+        (DefinitionKind::Role, "role"),
+        (DefinitionKind::Policy, "policy"),
+        (DefinitionKind::Rule, "rule"),
+        (DefinitionKind::Template, "template"),
+    ] {
         for Definition { name, warnings, cells, .. } in
             read::<DefinitionList>(client, kind.path()).into_iter().flat_map(|list| list.items)
         {
@@ -57,17 +60,47 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
             }
         }
     }
-    let has_rule = || {
-        let rules = read::<DefinitionList>(client, DefinitionKind::Rule.path());
-        rules.is_some_and(|rules| !rules.items.is_empty())
+    look_at_coverage(findings, client)
+}
+
+/// Warns of coverage that is off, and of alarms without a policy or a heartbeat.
+fn look_at_coverage(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
+    let list = |kind: DefinitionKind| read::<DefinitionList>(client, kind.path()).map(|list| list.items);
+    let Some(coverage) = read::<Coverage>(client, ApiPath::new("coverage")) else { return Ok(()) };
+    let mut warn = |found: &str, remedy: &str| findings.add(FindingSeverity::Warning, "coverage", found, remedy);
+
+    if !coverage.limits
+        && list(DefinitionKind::Rule)
+            .is_some_and(|rules| rules.iter().any(|rule| !coverage.enabled || rule.body.contains_key("alarm")))
+    {
+        let found = if coverage.enabled {
+            "is without limits: watches are refused, and binding limits raise no alarms"
+        } else {
+            "is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms"
+        };
+        return warn(found, "run `twinctl coverage enable` once all nodes are upgraded");
+    }
+
+    let Some((sinks, policies)) =
+        list(DefinitionKind::Sink).zip(list(DefinitionKind::Policy)).filter(|_| coverage.limits)
+    else {
+        return Ok(());
     };
-    if read::<Coverage>(client, ApiPath::new("coverage")).is_some_and(|coverage| !coverage.enabled) && has_rule() {
-        findings.add(
-            FindingSeverity::Warning,
-            "coverage",
-            "is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms",
-            "run `twinctl coverage enable` once all nodes are upgraded",
+    let has_format = |sink: &Definition, formats: &[&str]| {
+        formats.iter().any(|format| sink.body.get("format").is_some_and(|own| own == format))
+    };
+    let pages = |sink: &Definition| {
+        sink.body.get("pages").map_or_else(|| has_format(sink, &["alertmanager", "chat"]), |pages| pages == true)
+    };
+
+    if policies.is_empty() && !sinks.iter().any(pages) {
+        warn(
+            "no policy tells anybody of alarms",
+            "add a policy, or set `pages = true` for a sink that a person reads",
         )?;
+    }
+    if !sinks.iter().any(|sink| has_format(sink, &["heartbeat"])) {
+        warn("has no heartbeat, so nobody learns when alarms cannot be sent", "add a sink of format heartbeat")?;
     }
     Ok(())
 }

@@ -222,9 +222,7 @@ fn a_new_cluster_gets_coverage_with_its_first_alarm_rule() {
     let rule =
         |name: &str, rule: Value| assert_eq!(node.twind.request("PUT", &format!("rules/{name}"), Some(rule)).0, 201);
     rule("fan", json!({"when": "properties.reported.temperature > 8", "desired": {"fan": true}}));
-    assert_eq!(coverage(), json!({"enabled": false, "explicit": false}));
+    assert_eq!(coverage(), json!({"enabled": false, "explicit": false, "limits": false}));
     rule("warm", json!({"when": "properties.reported.temperature > 8", "alarm": {}}));
-    assert_eq!(coverage(), json!({"enabled": true, "explicit": false}));
-    assert_eq!(node.twind.request("POST", "coverage/enable", None).0, 200);
-    assert_eq!(coverage(), json!({"enabled": true, "explicit": true}));
+    assert_eq!(coverage(), json!({"enabled": true, "explicit": true, "limits": true}));
 }

@@ -1,5 +1,7 @@
 //! The titles, units and labels that templates give a twin's properties.
 
+use std::collections::BTreeMap;
+
 use twin_core::id_pattern::IdPattern;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::path::Path;
@@ -8,7 +10,7 @@ use twin_core::value::{Members, Value};
 
 use super::{Definitions, InitialValues, Template, draft, own_limits};
 use crate::body::Body;
-use crate::definitions::wording::is_line;
+use crate::definitions::wording::{AlarmWords, is_line};
 use crate::fields::TwinFields;
 use crate::limits::{SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
 
@@ -56,27 +58,42 @@ pub struct TemplateWords<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Translation {
     title: Option<String>,
-    properties: Members,
+    pub(super) properties: Members,
+    /// The words of watches, by property.
+    pub(super) watches: BTreeMap<String, AlarmWords>,
 }
 
 impl Translation {
     pub(super) fn parse(body: &Body<'_>, described: &Members) -> Result<Self, Refusal> {
-        let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
-        for (name, value) in &properties {
+        let mut properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
+        let mut watches = BTreeMap::new();
+        for (name, value) in &mut properties {
             if !described.contains_key(name) {
                 return Err(body.invalid("properties", format!("the template does not describe a property {name:?}")));
             }
             let at = body.path("properties").child(name);
-            Body::new(value, at.clone(), "a property's translation", &["title", "labels"])?;
+            let own = Body::new(value, at.clone(), "a property's translation", &["title", "labels", "watch"])?;
             check(value, at)?;
+
+            if let Some(watch) = own.get("watch") {
+                let stated = described[name].as_object().and_then(|description| description.get("watch"));
+                if stated.is_none_or(|stated| *stated == Value::Bool(false)) {
+                    return Err(own.invalid("watch", format!("the property {name:?} has no watch")));
+                }
+                let words = Body::new(watch, own.path("watch"), "a watch's translation", &["instruction", "actions"])?;
+                watches.insert(name.to_string(), AlarmWords::parse(&words)?);
+            }
+            if let Value::Object(members) = value {
+                members.remove("watch");
+            }
         }
-        Ok(Self { title: short_text(body, "title")?.map(str::to_owned), properties })
+        Ok(Self { title: short_text(body, "title")?.map(str::to_owned), properties, watches })
     }
 }
 
 impl Template {
     fn translated(&self, language: &str) -> TemplateWords<'_> {
-        let Translation { title, mut properties } = self.translations.get(language).cloned().unwrap_or_default();
+        let Translation { title, mut properties, .. } = self.translations.get(language).cloned().unwrap_or_default();
         InitialValues::fill(&mut properties, &self.properties);
         TemplateWords {
             name: &self.name,
@@ -100,7 +117,21 @@ pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
         value,
         at,
         "a property's description",
-        &["title", "unit", "decimals", "min", "max", "minTag", "maxTag", "limitRange", "labels", "list", "absolute"],
+        &[
+            "title",
+            "unit",
+            "decimals",
+            "min",
+            "max",
+            "minTag",
+            "maxTag",
+            "limitRange",
+            "labels",
+            "list",
+            "absolute",
+            "watch",
+            "maxAge",
+        ],
     )?;
     short_text(&body, "title")?;
     short_text(&body, "unit")?;
@@ -108,7 +139,7 @@ pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
         (0..=SERIES_DECIMALS_MAX).find(|decimals| *value == Value::from(i64::from(*decimals)))
     })?;
     for flag in ["list", "absolute"] {
-        body.read(flag, "true or false", |value| matches!(value, Value::Bool(_)).then_some(()))?;
+        body.flag(flag)?;
     }
     body.read("labels", "an object with a short text for each value", |value| {
         value
@@ -125,13 +156,24 @@ pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
 }
 
 impl Definitions {
-    /// The templates that describe properties, and may select twins of these sites.
-    pub fn template_words(&self, language: &str, sites: &[&SiteId]) -> Vec<TemplateWords<'_>> {
+    /// The templates that describe properties, and may select twins of these sites. A binding limit gets `binding`.
+    pub fn template_words<'a>(&'a self, language: &str, sites: &[&SiteId]) -> Vec<TemplateWords<'a>> {
         let is_relevant = |template: &&Template| {
             !template.properties.is_empty()
                 && sites.iter().any(|site| template.selector.selects(TwinFields::Site(site.as_str())))
         };
-        self.templates.iter().filter(is_relevant).map(|template| template.translated(language)).collect()
+        let words = |template: &'a Template| {
+            let mut words = template.translated(language);
+            for property in
+                self.limited.iter().filter(|property| property.binding_templates().any(|name| *name == template.name))
+            {
+                if let Some(Value::Object(description)) = words.properties.get_mut(&*property.name) {
+                    description.insert("binding".into(), Value::Bool(true));
+                }
+            }
+            words
+        };
+        self.templates.iter().filter(is_relevant).map(words).collect()
     }
 
     /// The templates with a title that may select twins of a site.
@@ -164,7 +206,16 @@ impl Definitions {
         let twin = draft(id, site, tags);
         let mut properties = Members::new();
         for template in self.templates.iter().filter(|template| template.selects(&twin)) {
-            InitialValues::fill(&mut properties, &template.translated(language).properties);
+            let mut own = template.translated(language).properties;
+            // A twin's watch is that of one template, and is not merged.
+            for (name, description) in &mut own {
+                let has_watch =
+                    properties.get(name).and_then(Value::as_object).is_some_and(|first| first.contains_key("watch"));
+                if let (true, Value::Object(description)) = (has_watch, description) {
+                    description.remove("watch");
+                }
+            }
+            InitialValues::fill(&mut properties, &own);
         }
         for limit in self.limit_tags(id, TwinFields::Live(&twin)) {
             if let Some((Value::Object(description), own @ Value::Number(_))) =
@@ -176,7 +227,9 @@ impl Definitions {
         let rules = self.rules.iter().filter(|rule| rule.severity.is_some() && rule.selects(TwinFields::Live(&twin)));
         TwinDescription {
             properties,
-            rules: rules.filter_map(|rule| Some((rule.name.clone(), rule.when.clone()?))).collect(),
+            rules: rules
+                .filter_map(|rule| Some((rule.name.clone(), rule.when_text(TwinFields::Live(&twin))?)))
+                .collect(),
         }
     }
 }

@@ -34,6 +34,8 @@ pub struct LimitTag {
     pub is_max: bool,
     /// The values that need no operator.
     pub range: Option<RangeInclusive<f64>>,
+    /// The template has a limit for twins without the tag.
+    pub has_default: bool,
 }
 
 pub(super) const fn number(value: Scalar<'_>) -> Option<f64> {
@@ -44,14 +46,17 @@ pub(super) const fn number(value: Scalar<'_>) -> Option<f64> {
     }
 }
 
+/// Reads `[LOW, HIGH]`.
+pub(super) fn range(value: &Value) -> Option<RangeInclusive<f64>> {
+    let Value::Array(bounds) = value else { return None };
+    let [low, high] = &bounds[..] else { return None };
+    Some(number(low.into())?..=number(high.into())?).filter(|range| !range.is_empty())
+}
+
 impl LimitTag {
     pub(super) fn parse(property: &str, description: &Body<'_>) -> Result<Vec<Self>, Refusal> {
-        let range =
-            description.read("limitRange", "the lowest and the highest limit, such as [-25, -12]", |value| {
-                let Value::Array(bounds) = value else { return None };
-                let [low, high] = &bounds[..] else { return None };
-                Some(number(low.into())?..=number(high.into())?).filter(|range| !range.is_empty())
-            })?;
+        let range = description.read("limitRange", "the lowest and the highest limit, such as [-25, -12]", range)?;
+
         let mut limits = Vec::new();
         for (member, is_max) in [("minTag", false), ("maxTag", true)] {
             let tag = description.read(member, "a tag's name without `tags.`, such as limit", |value| {
@@ -62,6 +67,7 @@ impl LimitTag {
                 tag: tag.to_owned(),
                 is_max,
                 range: range.clone(),
+                has_default: description.get(if is_max { "max" } else { "min" }).is_some(),
             }));
         }
         if range.is_some() && limits.is_empty() {

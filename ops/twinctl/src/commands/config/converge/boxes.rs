@@ -94,25 +94,38 @@ impl Survey<'_> {
             ));
         }
         let listed = self.listed.get(&twin.site);
-        let polled = |maps: &Value| -> Vec<TwinId> {
-            let ids = units(maps).filter_map(|(name, unit)| {
-                Some(unit["twin"].as_str()?.replace("{site}", twin.site.as_str()).replace("{name}", name))
-            });
-            ids.filter_map(|id| id.parse().ok()).collect()
-        };
         // A listed device may go to another box, or may have been replaced by hand.
         let has_unit = |id: &TwinId| {
             listed.is_some_and(|rows| rows.contains_key(id))
                 && !target.folder.devices[id].members(Field::Modbus).is_empty()
         };
-        let kept = polled(&maps);
-        let is_rewritten = twin.is_installed && (self.pinned(twin).is_as_applied("modbus") || target.overwrites(twin));
-        for id in polled(&json!(twin.values.desired)).iter().filter(|_| is_rewritten) {
+        let kept = polled(&maps, &twin.site);
+        for id in &self.polled_by_folder(twin) {
             if !kept.contains(id) && !self.leaving.contains(id) && !has_unit(id) {
                 self.found.summary.count(Effect::LOSS, id, "its box would stop polling it");
             }
         }
     }
+
+    /// The devices that an installed box polls now, if the folder decides about its map.
+    fn polled_by_folder(&self, of_box: &Twin) -> Vec<TwinId> {
+        let is_rewritten =
+            of_box.is_installed && (self.pinned(of_box).is_as_applied("modbus") || self.target.overwrites(of_box));
+        if is_rewritten { polled(&json!(of_box.values.desired), &of_box.site) } else { Vec::new() }
+    }
+
+    /// Does a box poll the device by its row? Removing that row is then a loss, which must be confirmed.
+    pub(super) fn is_polled(&self, twin: &Twin) -> bool {
+        let mut boxes = self.boxes.get(&twin.site).into_iter().flatten().filter_map(|id| self.deferred.get(id));
+        boxes.any(|of_box| self.polled_by_folder(of_box).contains(&twin.id))
+    }
+}
+
+fn polled(maps: &Value, site: &SiteId) -> Vec<TwinId> {
+    let ids = units(maps).filter_map(|(name, unit)| {
+        Some(unit["twin"].as_str()?.replace("{site}", site.as_str()).replace("{name}", name))
+    });
+    ids.filter_map(|id| id.parse().ok()).collect()
 }
 
 fn units(maps: &Value) -> impl Iterator<Item = (&String, &Value)> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use twin_automation::InitialValues;
-use twin_core::ids::TwinId;
+use twin_core::ids::{DefinitionName, TwinId};
 
 use super::summary::Effect;
 use super::survey::{Findings, Survey};
@@ -113,7 +113,15 @@ impl<'a> Survey<'a> {
             // The node's preview knows only twins that keep their ids.
             let rules = |twin: &Twin, tags| self.target.definitions.describe(&twin.id, &twin.site, tags).rules;
             let kept = rules(&twin, &tags);
-            for (rule, _) in rules(old, &old.values.tags).into_iter().filter(|rule| !kept.contains(rule)) {
+            // The watch of another template may have the same limits.
+            let is_of_watch =
+                |name| self.target.definitions.rules.iter().any(|rule| rule.name == name && rule.is_of_watch());
+            let is_kept = |(name, when): &(DefinitionName, String)| {
+                kept.iter().any(|(other, same)| {
+                    same == when && (other == name || is_of_watch(name.clone()) && is_of_watch(other.clone()))
+                })
+            };
+            for (rule, _) in rules(old, &old.values.tags).into_iter().filter(|rule| !is_kept(rule)) {
                 self.found.summary.name(Effect::LOSS, &old.id, format!("as {}, it would lose rule {rule}", twin.id));
             }
         }
@@ -182,6 +190,7 @@ impl<'a> Survey<'a> {
                 &twin.id,
                 "no longer in the folder; --prune --discard devices deletes it",
             );
+            start.applied.is_removed = start.applied.is_removed.or(self.is_polled(twin).then_some(true));
         }
         self.compare(twin, start, None);
     }

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use indicatif::ProgressBar;
+use serde_json::Value;
+use twin_api::automation::Coverage;
 use twin_client::{ApiPath, Method, Request};
 use twin_core::ids::TwinId;
 
 use super::rollout::{self, Latest};
+use super::summary::Effect;
 use super::survey::{Findings, Survey, Write};
 use super::target::Target;
 use super::values::Stage;
@@ -59,6 +62,33 @@ fn survey(client: &Client, target: &Target<'_>) -> Result<Findings, CommandError
     Ok(survey.finish())
 }
 
+/// Makes a loss of each new offset for a twin with an open alarm, which the offset could end while the device is as warm as before.
+fn note_ending_alarms(client: &Client, found: &mut Findings) -> Result<(), CommandError> {
+    let has_limits = || {
+        client.get(ApiPath::new("coverage")).and_then(|state| state.read::<Coverage>()).is_ok_and(|state| state.limits)
+    };
+    if found.recalibrated.is_empty() || !has_limits() {
+        return Ok(());
+    }
+
+    let mut cursor: Option<String> = None;
+    loop {
+        let page: Value =
+            client.get(ApiPath::new("alarms").query("limit", "1000").query_if("cursor", cursor.as_deref()))?.read()?;
+        for alarm in page["items"].as_array().into_iter().flatten().filter(|alarm| alarm["source"] == "rule") {
+            if let Some(twin) = alarm["deviceId"].as_str().and_then(|id| found.recalibrated.get(id)) {
+                let name = alarm["name"].as_str().unwrap_or_default();
+                found.summary.name(Effect::LOSS, twin, format!("its offset changes while alarm {name} is open"));
+            }
+        }
+
+        cursor = page["next"].as_str().map(str::to_owned);
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
 impl<'a> Convergence<'a> {
     /// Adds the effects on twins to a plan. Also returns their planned tags.
     pub(in crate::commands::config) fn plan(
@@ -82,6 +112,7 @@ impl<'a> Convergence<'a> {
         target.check(&future, chain, problems);
         let mut found = if problems.is_empty() { survey(client, &target)? } else { Findings::default() };
         problems.append(&mut found.problems);
+        note_ending_alarms(client, &mut found)?;
         std::mem::take(&mut found.summary).add_to(plan);
         let mut followed = None;
         if let Some(Latest { change, is_current }) = Latest::read(client, &target)?.filter(Latest::is_open) {

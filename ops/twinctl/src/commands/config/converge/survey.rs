@@ -41,6 +41,8 @@ pub(super) struct Findings {
     pub(super) problems: Problems,
     /// The merge patch of each retagged twin, as JSON; null for a deleted one.
     pub(super) planned_tags: BTreeMap<TwinId, String>,
+    /// The existing twins whose offsets change.
+    pub(super) recalibrated: BTreeSet<TwinId>,
 }
 
 pub(super) struct Survey<'a> {
@@ -143,6 +145,7 @@ impl<'a> Survey<'a> {
         } else if let Some(row) = row {
             self.listed.entry(row.site.clone()).or_default().insert(&row.id, twin.id.clone());
             start.applied.row = Some(row.id.clone());
+            start.applied.is_removed = None;
         }
         if twin.etag.is_none() {
             self.describe_creation(twin, &initial, &start, place);
@@ -162,6 +165,9 @@ impl<'a> Survey<'a> {
                 &twin.id,
                 format!("the offset {} is beyond ±{OFFSET_USUAL_MAX}", json!(offset)),
             );
+        }
+        if offset != start.applied.offset && twin.etag.is_some() {
+            self.found.recalibrated.insert(twin.id.clone());
         }
         // The box has the offset by the last stage.
         stages[2].applied.offset = offset;
@@ -242,6 +248,7 @@ impl<'a> Survey<'a> {
             problems
                 .extend(excluded.map(|reason| (place.clone(), format!("twin {}: {}", twin.id, refusal(name, reason)))));
             if limit
+                .filter(|limit| new.is_some() || !limit.has_default)
                 .and_then(|limit| limit.range.as_ref())
                 .is_some_and(|range| !new_number.is_some_and(|new| range.contains(&new)))
             {

@@ -31,7 +31,7 @@ pub(super) const PATCH_STAGES: [Stage; 3] = [Stage::Tags, Stage::Desired, Stage:
 /// The hashes of top-level values. That of an absent value is empty.
 type Hashes = BTreeMap<Box<str>, String>;
 
-/// The tag `lastApplied`. The node reads `was`, `isMoving`, `movedTo` and `offset` for the record.
+/// The tag `lastApplied`. The node reads all but the hashes, for the record and for coverage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Applied {
@@ -46,6 +46,8 @@ pub(super) struct Applied {
     /// Set on the former twin before a move.
     pub(super) moved_to: Option<TwinId>,
     pub(super) offset: Option<Members>,
+    /// The row is gone, and its box no longer polls the device. Coverage leaves such a twin out while nothing serves it.
+    pub(super) is_removed: Option<bool>,
 }
 
 /// A twin's tags and converging desired properties.

@@ -1,0 +1,317 @@
+//! The backstop: checks each binding limit of a twin.
+//!
+//! **Invariant:** the intent comes from the template's limit, and never from the rules that are checked.
+
+use twin_core::alarm::Severity;
+use twin_core::availability::AvailabilityState;
+use twin_core::duration_text;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::path::Path;
+use twin_core::section::SectionKind;
+use twin_core::value::Members;
+
+use super::{CoveragePair, Lapse, LapseCause, Subject, type_name};
+use crate::definitions::{Definitions, NoReading, Rule, Series, Side, Trigger, TwinLimit, draft};
+use crate::fields::TwinFields;
+use crate::limits::{
+    GUARD_DELAY_MS_MAX, MAX_AGE_MS, READING_AHEAD_MAX, SERIES_STEP_MS, SILENT_VALUE_DELAY_MS, UNHEARD_MS_MAX,
+    UNLISTED_PENDING_MS,
+};
+
+/// The part of a [`CoveragePair`] that only one side of a binding limit has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LimitPair {
+    /// The side.
+    pub side: Side,
+    /// The rules that would tell a person of a reading just beyond the limit.
+    pub guards: Vec<(DefinitionName, Severity)>,
+    /// The limit has a watch.
+    pub is_watched: bool,
+    /// The present reading is beyond the limit.
+    pub is_exceeded: bool,
+    /// Weaknesses of the definitions that are no lapse.
+    pub warnings: Vec<String>,
+}
+
+impl Rule {
+    fn reads_value(&self, path: &Path) -> bool {
+        let Trigger::Condition { when, .. } = &self.trigger else { return false };
+        when.paths().any(|(kind, read)| kind == SectionKind::Reported && read == path)
+    }
+
+    const fn is_prompt(&self) -> bool {
+        matches!(self.trigger, Trigger::Condition { for_ms, .. } if for_ms <= GUARD_DELAY_MS_MAX)
+    }
+
+    /// Could the rule start in time on a reading just beyond the limit? Other reported values count as missing.
+    fn could_guard(&self, limit: TwinLimit<'_>, side: Side, twin: TwinFields<'_>) -> bool {
+        let path = &limit.property.path;
+        let Trigger::Condition { when, until, .. } = &self.trigger else { return false };
+        if !self.is_prompt() || !self.reads_value(path) {
+            return false;
+        }
+
+        // A missing limit is a lapse of its own, which goes to the people of the rules that read the value.
+        let Some(bound) = limit.bound(side, twin) else { return true };
+        let reading = side.widen(bound, limit.resolution());
+        when.truth_with(twin, path, reading) != Some(false)
+            && until.as_ref().is_none_or(|until| until.truth_with(twin, path, reading) != Some(true))
+    }
+}
+
+impl Definitions {
+    fn alarm_rules<'a>(&'a self, twin: TwinFields<'_>) -> Vec<&'a Rule> {
+        self.rules.iter().filter(|rule| rule.has_alarm() && rule.selects(twin)).collect()
+    }
+
+    /// The kept series whose current step confirms a value. Its step must be short enough for the value's `maxAge`.
+    fn confirming_series<'a>(&'a self, limit: TwinLimit<'_>, twin: TwinFields<'a>) -> Option<&'a Series> {
+        let step_ms_max = SERIES_STEP_MS.max(limit.max_age_ms()? / 2);
+        let kept =
+            self.selected_series(twin).filter(|series| series.blocks.is_some() && series.path == limit.property.path);
+        kept.filter(|series| series.step_ms <= step_ms_max).min_by_key(|series| series.step_ms)
+    }
+
+    fn warnings_about(&self, limit: TwinLimit<'_>, side: Side, twin: TwinFields<'_>, rules: &[&Rule]) -> Vec<String> {
+        let name = &limit.property.name;
+        let mut warnings = Vec::new();
+
+        if !rules.iter().any(|rule| rule.could_guard(limit, side, twin)) {
+            warnings
+                .push(format!("no rule opens an alarm just beyond the {} of {name}: add `watch = true`", side.name()));
+        }
+        if limit.max_age_ms().is_some() && self.confirming_series(limit, twin).is_none() {
+            warnings.push(format!(
+                "no series with `keep` and a short step records {name}, so any message of a device counts as a fresh value"
+            ));
+        }
+        warnings
+    }
+
+    /// The weaknesses of the binding limits that a new twin would get, each with its template.
+    pub fn limit_warnings(&self, id: &TwinId, site: &SiteId) -> Vec<(DefinitionName, String)> {
+        let twin = draft(id, site, &self.initial_values(id, site, &Members::new()).tags);
+        let twin = TwinFields::Live(&twin);
+        let rules = self.alarm_rules(twin);
+
+        let mut all = Vec::new();
+        for limit in self.binding_limits(twin) {
+            for side in Side::ALL.into_iter().filter(|side| limit.has(*side)) {
+                let warnings = self.warnings_about(limit, side, twin, &rules);
+                all.extend(warnings.into_iter().map(|warning| (limit.template().clone(), warning)));
+            }
+        }
+        all
+    }
+
+    /// Is a value that the rule reads beyond a binding limit?
+    pub(crate) fn is_still_outside(&self, rule: &Rule, twin: TwinFields<'_>) -> bool {
+        let is_exceeded = |limit: &TwinLimit<'_>| Side::ALL.into_iter().any(|side| limit.excess(side, twin).is_some());
+        self.has_limits
+            && self
+                .binding_limits(twin)
+                .iter()
+                .any(|limit| rule.reads_value(&limit.property.path) && is_exceeded(limit))
+    }
+}
+
+impl Subject<'_> {
+    /// A pair for each side of each binding limit. `judged` are the pairs of the twin's rules.
+    pub(super) fn limit_pairs(&self, judged: &[CoveragePair]) -> Vec<CoveragePair> {
+        if self.limits.is_empty() {
+            return self.stray_pair().into_iter().collect();
+        }
+
+        let rules = self.definitions.alarm_rules(self.twin);
+        let applies = |limit: &&TwinLimit<'_>| {
+            limit.is_required() || self.measures(&limit.property.path) || self.was_recorded(&limit.property.path)
+        };
+        let sides = self.limits.iter().filter(applies).flat_map(|limit| Side::ALL.map(|side| (*limit, side)));
+        sides
+            .filter(|(limit, side)| limit.has(*side))
+            .map(|(limit, side)| self.limit_pair(limit, side, &rules, judged))
+            .collect()
+    }
+
+    fn limit_pair(&self, limit: TwinLimit<'_>, side: Side, rules: &[&Rule], judged: &[CoveragePair]) -> CoveragePair {
+        let values = vec![limit.property.path.clone()];
+        let is_watched = limit.watch().is_some();
+        let readers: Vec<&Rule> =
+            rules.iter().copied().filter(|rule| rule.reads_value(&values[0]) && self.tells_person(rule)).collect();
+        let guards: Vec<&Rule> =
+            readers.iter().copied().filter(|rule| rule.could_guard(limit, side, self.twin)).collect();
+
+        // Released templates have a minimum for display only. The pair of their maximum has all other lapses.
+        let lapse = if guards.is_empty() && side == Side::Min && !is_watched {
+            self.outside_lapse(limit, side, &readers, &guards)
+        } else {
+            let lacking = if self.is_valid(&values[0]) { &[][..] } else { &values[..] };
+            self.pending_lapse(lacking)
+                .or_else(|| self.unrecorded_yet(limit))
+                .or_else(|| self.device_lapse(false, &values))
+                .or_else(|| self.unknown_lapse(lacking.first()))
+                .or_else(|| self.reading_lapse(limit))
+                .or_else(|| self.age_lapse(limit))
+                .or_else(|| limit.tag_fault(side, self.twin).map(|reason| LapseCause::Unreadable.because(reason)))
+                .or_else(|| guards.is_empty().then(|| unguarded(limit, side, judged)))
+                .or_else(|| self.outside_lapse(limit, side, &readers, &guards))
+        };
+
+        let guards: Vec<_> = guards.iter().filter_map(|rule| Some((rule.name.clone(), rule.severity?))).collect();
+        CoveragePair {
+            name: limit.template().clone(),
+            severity: guards.iter().map(|(_, severity)| *severity).max().or(Some(Severity::Major)),
+            values,
+            lapse,
+            limit: Some(LimitPair {
+                side,
+                guards,
+                is_watched,
+                is_exceeded: limit.excess(side, self.twin).is_some(),
+                warnings: self.definitions.warnings_about(limit, side, self.twin, rules),
+            }),
+        }
+    }
+
+    /// The pair of a listed device whose name fits no template, although it reports a property that templates bind.
+    fn stray_pair(&self) -> Option<CoveragePair> {
+        let mut reported = self.definitions.limited.iter().filter(|_| self.twin.applied("row").is_some());
+        let (property, template) = reported.find_map(|property| {
+            self.measures(&property.path).then(|| Some((property, property.binding_templates().next()?)))?
+        })?;
+
+        let has_own_rule = self.definitions.alarm_rules(self.twin).iter().any(|rule| rule.selector.is_some());
+        if has_own_rule || self.definitions.has_own_template(self.id, self.twin) {
+            return None;
+        }
+
+        let reason = format!("the device reports {}, but no template selects it: check its name", property.name);
+        let limit = LimitPair {
+            side: Side::Max,
+            guards: Vec::new(),
+            is_watched: false,
+            is_exceeded: false,
+            warnings: Vec::new(),
+        };
+        Some(CoveragePair {
+            name: template.clone(),
+            severity: Some(Severity::Major),
+            values: vec![property.path.clone()],
+            lapse: Some(LapseCause::Unguarded.because(reason)),
+            limit: Some(limit),
+        })
+    }
+
+    fn tells_person(&self, rule: &Rule) -> bool {
+        (!rule.runs_in_store || self.facts.has_agent())
+            && rule.severity.is_some_and(|severity| self.facts.route_fault(rule.name.as_str(), severity).is_none())
+    }
+
+    /// The time for which the twin may be `pending`; `None`: it has no binding limit.
+    pub(super) fn pending_delay_ms(&self) -> Option<u64> {
+        let max_age_ms = self.limits.iter().map(|limit| limit.max_age_ms().unwrap_or(UNHEARD_MS_MAX)).min()?;
+        let has_worked =
+            self.facts.unheard_ms().is_some() || self.twin.replaces().is_some() || self.twin.applied("was").is_some();
+
+        Some(if has_worked {
+            max_age_ms
+        } else if self.twin.applied("row").is_some() {
+            UNHEARD_MS_MAX
+        } else {
+            UNLISTED_PENDING_MS
+        })
+    }
+
+    /// The lapse of a value from before its series, whose age nobody knows.
+    fn unrecorded_yet(&self, limit: TwinLimit<'_>) -> Option<Lapse> {
+        self.facts.clock()?;
+        let series = self.definitions.confirming_series(limit, self.twin)?;
+        let is_new = limit.reading(self.twin).is_ok() && self.facts.agenda()?.step_of(series.number).is_none();
+
+        let name = &limit.property.name;
+        is_new
+            .then(|| LapseCause::Pending.because(format!("the device has not reported {name} since its series began")))
+    }
+
+    pub(super) fn reading_lapse(&self, limit: TwinLimit<'_>) -> Option<Lapse> {
+        let name = &limit.property.name;
+        Some(match limit.reading(self.twin).err()? {
+            NoReading::Implausible(value) => {
+                LapseCause::Unknown.because(format!("{name} is unknown: {value} is not plausible"))
+            }
+            NoReading::Missing | NoReading::NotNumber => {
+                let found = type_name(self.value(&limit.property.path));
+                LapseCause::Unreadable.because(format!("properties.reported.{name} is {found}"))
+            }
+        })
+    }
+
+    /// The lapse of a value that has not been confirmed within its `maxAge`.
+    fn age_lapse(&self, limit: TwinLimit<'_>) -> Option<Lapse> {
+        let clock = self.facts.clock()?;
+        let max_age_ms = limit.max_age_ms()?;
+        let is_too_old = |age_ms: u64| age_ms.saturating_mul(clock.speedup) > max_age_ms;
+        let is_heard = self.facts.availability().state == Some(AvailabilityState::Polled)
+            || !self.facts.unheard_ms().is_none_or(is_too_old);
+
+        let is_confirmed = self.definitions.confirming_series(limit, self.twin).map_or(is_heard, |series| {
+            self.facts.agenda().and_then(|agenda| agenda.step_of(series.number)).is_some_and(|step| {
+                let start_ms = step.start_s.saturating_mul(1000);
+                let end_ms = start_ms.saturating_add_unsigned(series.step_ms.min(SERIES_STEP_MS));
+                start_ms <= clock.now.plus(READING_AHEAD_MAX).get()
+                    && !is_too_old(clock.now.get().saturating_sub(end_ms).max(0).cast_unsigned())
+            })
+        });
+        if is_confirmed {
+            return None;
+        }
+
+        let hint = if is_heard {
+            ", although the device is heard: check the value's name, and the device's clock"
+        } else {
+            ""
+        };
+        let reason = format!("{} is older than {}{hint}", limit.property.name, in_words(max_age_ms));
+        let delay_ms = if limit.states_max_age() { max_age_ms } else { SILENT_VALUE_DELAY_MS };
+        Some(LapseCause::Silent.because(reason).after(delay_ms))
+    }
+
+    /// The lapse of a reading beyond its limit, of which none of its `readers` tells.
+    fn outside_lapse(&self, limit: TwinLimit<'_>, side: Side, readers: &[&Rule], guards: &[&Rule]) -> Option<Lapse> {
+        let clock = self.facts.clock()?;
+        let (value, bound) = limit.excess(side, self.twin)?;
+
+        let is_telling = |rule: &&Rule| {
+            self.facts.agenda().is_some_and(|agenda| {
+                agenda.has_open_alarm(&rule.name) || rule.is_prompt() && agenda.is_about_to_alarm(&rule.name)
+            })
+        };
+        if readers.iter().any(is_telling) {
+            return None;
+        }
+
+        let is_in_force = |rule: &&Rule| rule.is_in_force(Some(clock.now), self.facts.utc_offset_s());
+        let reason =
+            format!("{} is {value}, beyond its {} of {bound}, and no alarm is open", limit.property.name, side.name());
+        let lapse = LapseCause::Outside.because(reason);
+        Some(if guards.iter().any(is_in_force) { lapse } else { lapse.after(Lapse::NEVER) })
+    }
+}
+
+/// The lapse of a limit without guards. It takes the cause of a rule's lapse that explains it, so that one fault is one alarm.
+fn unguarded(limit: TwinLimit<'_>, side: Side, judged: &[CoveragePair]) -> Lapse {
+    let lapses =
+        judged.iter().filter(|pair| pair.values.contains(&limit.property.path)).filter_map(|pair| pair.lapse.as_ref());
+    let mut explaining = lapses
+        .filter(|lapse| matches!(lapse.cause, LapseCause::Unserved | LapseCause::Untagged | LapseCause::Unrouted));
+
+    explaining.next().cloned().unwrap_or_else(|| {
+        let name = &limit.property.name;
+        LapseCause::Unguarded
+            .because(format!("no rule would tell a person if {name} were just beyond its {}", side.name()))
+    })
+}
+
+fn in_words(ms: u64) -> String {
+    if ms == MAX_AGE_MS { "two hours".to_owned() } else { format!("its maxAge of {}", duration_text::write(ms)) }
+}

@@ -1,0 +1,370 @@
+//! The limits of a twin's properties, as its templates state them.
+//!
+//! **Invariant:** screens, watches and coverage merge templates alike: for each member, the first template by name that has it wins.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use twin_core::id_pattern::{self, IdPattern};
+use twin_core::ids::DefinitionName;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::value::{Members, Value};
+use twin_core::view::Scalar;
+
+use super::own_limits::number;
+use super::temperature::Scale;
+use super::watch::Watch;
+use super::{Definitions, LimitTag, Template};
+use crate::body::Body;
+use crate::fields::{Selector, TwinFields};
+use crate::limits::{MAX_AGE_MS, MAX_AGES_MS, TEMPLATES_MAX};
+
+/// The lower or the upper end of a property's allowed range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    /// `min`, or `minTag`.
+    Min,
+    /// `max`, or `maxTag`.
+    Max,
+}
+
+impl Side {
+    pub(crate) const ALL: [Self; 2] = [Self::Max, Self::Min];
+
+    /// The side's name in messages.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Min => "minimum",
+            Self::Max => "maximum",
+        }
+    }
+
+    /// Moves a limit outwards.
+    pub(crate) fn widen(self, limit: f64, margin: f64) -> f64 {
+        // Rounded, so that 8.1 + 0.2 is the 8.3 that a probe reports.
+        let widened = if self == Self::Max { limit + margin } else { limit - margin };
+        if margin == 0.0 { limit } else { (widened * 1e9).round() / 1e9 }
+    }
+
+    pub(crate) fn is_beyond(self, value: f64, limit: f64) -> bool {
+        if self == Self::Max { value > limit } else { value < limit }
+    }
+}
+
+/// The longest time for which a value may go unconfirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MaxAge {
+    Ms(u64),
+    Unlimited,
+}
+
+/// The members of one property's description that bear on its limits.
+#[derive(Clone, Debug)]
+pub(super) struct StatedLimits {
+    /// `min` and `max`.
+    fixed: [Option<f64>; 2],
+    tags: Vec<(Path, LimitTag)>,
+    /// The value that the template gives to the tag of the maximum.
+    initial_max: Option<f64>,
+    /// Set if there is a unit: its scale, if it is a temperature's.
+    unit: Option<UnitKind>,
+    decimals: Option<u8>,
+    has_absolute: bool,
+    max_age: Option<MaxAge>,
+    /// Set if the member `watch` is present, also as `false`.
+    states_watch: bool,
+    pub(super) watch: Option<Watch>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct UnitKind(Option<Scale>);
+
+impl StatedLimits {
+    /// `initial_tags` are those that the template gives to new twins.
+    pub(super) fn parse(description: &Body<'_>, tags: &[LimitTag], initial_tags: &Members) -> Result<Self, Refusal> {
+        let stated = |member| description.get(member).and_then(|value| number(value.into()));
+        let fixed = ["min", "max"].map(stated);
+        let max_tag = tags.iter().find(|tag| tag.is_max);
+
+        let max_age = if description.get("maxAge").and_then(Value::as_str) == Some("none") {
+            Some(MaxAge::Unlimited)
+        } else {
+            description.duration_ms("maxAge", MAX_AGES_MS)?.map(MaxAge::Ms)
+        };
+
+        Ok(Self {
+            fixed,
+            tags: tags.iter().map(|tag| (Path::root().child(&tag.tag), tag.clone())).collect(),
+            initial_max: max_tag.and_then(|tag| number(initial_tags.get(&*tag.tag)?.into())),
+            unit: description.text("unit")?.map(|unit| UnitKind(Scale::of(unit))),
+            decimals: stated("decimals").map(|decimals| decimals as u8),
+            has_absolute: description.get("absolute").is_some(),
+            max_age,
+            states_watch: description.get("watch").is_some(),
+            watch: Watch::parse(description, fixed)?,
+        })
+    }
+
+    fn tag(&self, side: Side) -> Option<&(Path, LimitTag)> {
+        self.tags.iter().find(|(_, tag)| tag.is_max == (side == Side::Max))
+    }
+
+    pub(super) fn has(&self, side: Side) -> bool {
+        self.fixed[side as usize].is_some() || self.tag(side).is_some()
+    }
+
+    pub(super) fn scale(&self) -> Option<Scale> {
+        self.unit?.0
+    }
+
+    /// The maxima that the template itself names.
+    pub(super) fn maxima(&self) -> impl Iterator<Item = f64> {
+        let range_end = self.tag(Side::Max).and_then(|(_, tag)| Some(*tag.range.as_ref()?.end()));
+        [self.fixed[Side::Max as usize], range_end, self.initial_max].into_iter().flatten()
+    }
+}
+
+/// One template's statement about a property, with the twins that it is for.
+#[derive(Clone, Debug)]
+pub(crate) struct Declaration {
+    pub(crate) template: DefinitionName,
+    pub(super) revision: u64,
+    pattern: Option<IdPattern>,
+    selector: Selector,
+    pub(super) stated: StatedLimits,
+}
+
+impl Declaration {
+    fn selects(&self, twin: TwinFields<'_>) -> bool {
+        let Some((id, site)) = twin.id_and_site() else { return false };
+
+        // Most twins fail the first check, which allocates nothing.
+        self.pattern.as_ref().is_none_or(|pattern| pattern.matches(id, site))
+            && (id.parse().ok().zip(site.parse().ok()))
+                .is_some_and(|(id, site)| id_pattern::selects(self.pattern.as_ref(), &id, &site))
+            && self.selector.selects(twin)
+    }
+}
+
+/// A property whose limits may bind for some twins.
+#[derive(Debug)]
+pub(crate) struct LimitedProperty {
+    pub(crate) name: String,
+    pub(crate) path: Path,
+    /// Ordered by template.
+    pub(super) declarations: Vec<Declaration>,
+}
+
+const _: () = assert!(TEMPLATES_MAX <= u64::BITS as usize);
+
+impl LimitedProperty {
+    /// Gathers the properties that have a watch, or a temperature's unit and a low maximum.
+    pub(super) fn all(templates: &[Template]) -> Vec<Arc<Self>> {
+        let mut names: Vec<&str> = templates.iter().flat_map(|one| one.limits.keys()).map(String::as_str).collect();
+        names.sort_unstable();
+        names.dedup();
+
+        let property = |name: &str| {
+            let declarations = templates.iter().take(TEMPLATES_MAX).filter_map(|template| {
+                Some(Declaration {
+                    stated: template.limits.get(name)?.clone(),
+                    template: template.name.clone(),
+                    revision: template.revision,
+                    pattern: template.pattern.clone(),
+                    selector: template.selector.clone(),
+                })
+            });
+            Self { name: name.to_owned(), path: Path::from_keys(name.split('.')), declarations: declarations.collect() }
+        };
+        names.into_iter().map(property).filter(Self::may_bind).map(Arc::new).collect()
+    }
+
+    fn may_bind(&self) -> bool {
+        let stated = || self.declarations.iter().map(|declaration| &declaration.stated);
+        let is_cold = |scale: Scale| stated().flat_map(StatedLimits::maxima).any(|max| scale.is_cold(max));
+        self.has_watch() || stated().filter_map(StatedLimits::scale).any(is_cold)
+    }
+
+    pub(crate) fn has_watch(&self) -> bool {
+        self.declarations.iter().any(|declaration| declaration.stated.watch.is_some())
+    }
+
+    pub(crate) fn reads_tags(&self) -> bool {
+        self.declarations.iter().any(|declaration| declaration.selector.is_some())
+    }
+
+    /// The most decimals that a template displays; `None`: one with a watch leaves them open.
+    pub(crate) fn decimals(&self) -> Option<u8> {
+        let watched = self.declarations.iter().filter(|declaration| declaration.stated.watch.is_some());
+        watched.map(|declaration| declaration.stated.decimals).try_fold(0, |most, own| Some(own?.max(most)))
+    }
+
+    /// The templates that bind the property by themselves.
+    pub(crate) fn binding_templates(&self) -> impl Iterator<Item = &DefinitionName> {
+        let binds = |at: &usize| TwinLimit { property: self, selected: 1 << at }.is_binding();
+        (0..self.declarations.len()).filter(binds).map(|at| &self.declarations[at].template)
+    }
+
+    /// The limits of a twin; `None`: none of its templates describes the property.
+    pub(crate) fn of(&self, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
+        let selecting = self.declarations.iter().enumerate().filter(|(_, declaration)| declaration.selects(twin));
+        let selected = selecting.fold(0, |selected, (at, _)| selected | 1 << at);
+        (selected != 0).then_some(TwinLimit { property: self, selected })
+    }
+}
+
+/// The reason why a reading cannot be compared with a limit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum NoReading {
+    Missing,
+    NotNumber,
+    Implausible(f64),
+}
+
+/// The merged limits of one twin's property.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TwinLimit<'a> {
+    pub(crate) property: &'a LimitedProperty,
+    /// A bit for each declaration that selects the twin.
+    selected: u64,
+}
+
+impl<'a> TwinLimit<'a> {
+    fn declarations(self) -> impl Iterator<Item = &'a Declaration> {
+        let all = self.property.declarations.iter().enumerate();
+        all.filter(move |(at, _)| self.selected & 1 << at != 0).map(|(_, declaration)| declaration)
+    }
+
+    fn first<T>(self, member: impl Fn(&'a StatedLimits) -> Option<T>) -> Option<T> {
+        self.declarations().find_map(|declaration| member(&declaration.stated))
+    }
+
+    /// The declaration that decides about the watch, even if it turns that off.
+    fn deciding(self) -> Option<&'a Declaration> {
+        self.declarations().find(|declaration| declaration.stated.states_watch)
+    }
+
+    pub(crate) fn watch(self) -> Option<&'a Watch> {
+        self.deciding()?.stated.watch.as_ref()
+    }
+
+    /// The template of the watch, or else the first with a limit.
+    pub(crate) fn template(self) -> &'a DefinitionName {
+        let limiting = || self.declarations().find(|one| Side::ALL.into_iter().any(|side| one.stated.has(side)));
+        &self.deciding().or_else(limiting).unwrap_or(&self.property.declarations[0]).template
+    }
+
+    fn scale(self) -> Option<Scale> {
+        self.first(|stated| stated.unit)?.0
+    }
+
+    /// Does coverage check the limit? Without a watch, only if it is about cold.
+    pub(crate) fn is_binding(self) -> bool {
+        if let Some(deciding) = self.deciding() {
+            return deciding.stated.watch.is_some();
+        }
+
+        let is_cold =
+            |scale: Scale| self.declarations().flat_map(|one| one.stated.maxima()).any(|max| scale.is_cold(max));
+        self.scale().is_some_and(is_cold) && self.declarations().all(|one| !one.stated.has_absolute)
+    }
+
+    /// Must the twin have the value? Not if only a template for all twins describes it.
+    pub(crate) fn is_required(self) -> bool {
+        self.watch().is_some() || self.declarations().any(|one| one.pattern.is_some() || one.selector.is_some())
+    }
+
+    pub(crate) fn has(self, side: Side) -> bool {
+        self.declarations().any(|declaration| declaration.stated.has(side))
+    }
+
+    /// The name and the value of the twin's own limit, whatever its type.
+    pub(crate) fn own<'t>(self, side: Side, twin: TwinFields<'t>) -> Option<(&'a str, Scalar<'t>)> {
+        let (path, tag) = self.first(|stated| stated.tag(side))?;
+        Some((&tag.tag, twin.section(SectionKind::Tags, path)?))
+    }
+
+    /// The twin's own limit if that is a number, or else its templates'.
+    pub(crate) fn bound(self, side: Side, twin: TwinFields<'_>) -> Option<f64> {
+        let own = self.own(side, twin).and_then(|(_, value)| number(value));
+        own.or_else(|| self.first(|stated| stated.fixed[side as usize]))
+    }
+
+    /// The reason why the twin's own limit cannot be trusted.
+    pub(crate) fn tag_fault(self, side: Side, twin: TwinFields<'_>) -> Option<String> {
+        let (_, LimitTag { tag, range, .. }) = self.first(|stated| stated.tag(side))?;
+        let Some((_, own)) = self.own(side, twin) else {
+            return self.bound(side, twin).is_none().then(|| format!("tags.{tag} is missing"));
+        };
+        let Some(own) = number(own) else { return Some(format!("tags.{tag} is not a number")) };
+
+        let (low, high) = range.clone()?.into_inner();
+        (side.is_beyond(own, if side == Side::Max { high } else { low }))
+            .then(|| format!("tags.{tag} is {own}, which is outside its limitRange of {low} to {high}"))
+    }
+
+    /// One displayed decimal.
+    pub(crate) fn resolution(self) -> f64 {
+        0.1_f64.powi(self.first(|stated| stated.decimals).unwrap_or(1).into())
+    }
+
+    /// `None`: the value may be of any age.
+    pub(crate) fn max_age_ms(self) -> Option<u64> {
+        match self.first(|stated| stated.max_age) {
+            Some(MaxAge::Unlimited) => None,
+            Some(MaxAge::Ms(ms)) => Some(ms),
+            None => Some(MAX_AGE_MS),
+        }
+    }
+
+    pub(crate) fn states_max_age(self) -> bool {
+        self.first(|stated| stated.max_age).is_some()
+    }
+
+    /// The range of plausible readings. Only a watch has one.
+    fn valid(self, twin: TwinFields<'_>) -> Option<RangeInclusive<f64>> {
+        let watch = self.watch()?;
+        let outermost = |side: Side| Some(side.widen(self.bound(side, twin)?, watch.critical.unwrap_or(0.0)));
+        watch.valid.clone().or_else(|| Some(self.scale()?.plausible(outermost(Side::Min), outermost(Side::Max))))
+    }
+
+    /// The twin's present reading.
+    pub(crate) fn reading(self, twin: TwinFields<'_>) -> Result<f64, NoReading> {
+        let value = twin.section(SectionKind::Reported, &self.property.path).ok_or(NoReading::Missing)?;
+        let value = number(value).ok_or(NoReading::NotNumber)?;
+        if self.valid(twin).is_none_or(|valid| valid.contains(&value)) {
+            Ok(value)
+        } else {
+            Err(NoReading::Implausible(value))
+        }
+    }
+
+    /// The reading and its limit, if the reading is beyond that.
+    pub(crate) fn excess(self, side: Side, twin: TwinFields<'_>) -> Option<(f64, f64)> {
+        self.reading(twin).ok().zip(self.bound(side, twin)).filter(|(value, limit)| side.is_beyond(*value, *limit))
+    }
+}
+
+impl Definitions {
+    /// The limits of a twin that coverage checks.
+    pub(crate) fn binding_limits<'a>(&'a self, twin: TwinFields<'_>) -> Vec<TwinLimit<'a>> {
+        self.limited.iter().filter_map(|property| property.of(twin)).filter(|limit| limit.is_binding()).collect()
+    }
+
+    /// May a limit bind for some twin?
+    pub fn has_binding_limit(&self) -> bool {
+        !self.limited.is_empty()
+    }
+
+    /// The properties whose limits may bind.
+    pub fn limited_properties(&self) -> impl Iterator<Item = &Path> {
+        self.limited.iter().map(|property| &property.path)
+    }
+
+    /// Does a template have a watch?
+    pub fn has_watch(&self) -> bool {
+        self.limited.iter().any(|property| property.has_watch())
+    }
+}

@@ -1,0 +1,88 @@
+//! The two kinds of a rule's conditions: a query, or the comparison of a watched property with its limit.
+
+use std::sync::Arc;
+
+use twin_core::ids::DefinitionName;
+use twin_core::path::Path;
+use twin_core::section::SectionKind;
+
+use crate::definitions::{LimitedProperty, Side, TwinLimit};
+use crate::fields::{Condition, TwinFields, section_name};
+
+/// A rule's `when` or `until`.
+#[derive(Clone, Debug)]
+pub(crate) enum RuleCondition {
+    Query(Condition),
+    Threshold(Threshold),
+}
+
+/// Compares a reading with the limit that the twin's templates and tags give it.
+#[derive(Clone, Debug)]
+pub(crate) struct Threshold {
+    pub(crate) property: Arc<LimitedProperty>,
+    /// The template of the watch.
+    pub(crate) template: DefinitionName,
+    pub(crate) side: Side,
+    /// The distance beyond the limit.
+    pub(crate) margin: f64,
+    /// The condition holds for a reading that is not beyond the threshold.
+    pub(crate) is_within: bool,
+}
+
+impl Threshold {
+    /// The twin's limit, if its watch is this template's, and it has this side.
+    pub(crate) fn limit(&self, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
+        let limit = self.property.of(twin)?;
+        (limit.watch().is_some() && *limit.template() == self.template && limit.has(self.side)).then_some(limit)
+    }
+
+    fn value(&self, limit: TwinLimit<'_>, twin: TwinFields<'_>) -> Option<f64> {
+        Some(self.side.widen(limit.bound(self.side, twin)?, self.margin))
+    }
+
+    /// `assumed` stands in for the twin's reading.
+    fn truth(&self, twin: TwinFields<'_>, assumed: Option<f64>) -> Option<bool> {
+        let limit = self.property.of(twin)?;
+        let reading = assumed.or_else(|| limit.reading(twin).ok())?;
+        Some(self.side.is_beyond(reading, self.value(limit, twin)?) != self.is_within)
+    }
+
+    /// The condition for one twin, in the query language.
+    pub(crate) fn text(&self, twin: TwinFields<'_>) -> Option<String> {
+        let value = self.value(self.property.of(twin)?, twin)?;
+        let operator = if self.side == Side::Max { '>' } else { '<' };
+        Some(format!("{}.{} {operator} {value}", section_name(SectionKind::Reported), self.property.name))
+    }
+}
+
+impl RuleCondition {
+    /// Evaluates the condition; `None`: unknown, as a value is missing, implausible or of another type.
+    pub(crate) fn truth(&self, twin: TwinFields<'_>) -> Option<bool> {
+        match self {
+            Self::Query(condition) => condition.truth(twin),
+            Self::Threshold(threshold) => threshold.truth(twin, None),
+        }
+    }
+
+    /// Evaluates the condition as if the twin had reported only this number.
+    pub(crate) fn truth_with(&self, twin: TwinFields<'_>, path: &Path, value: f64) -> Option<bool> {
+        match self {
+            Self::Query(condition) => condition.truth_with(twin, path, value),
+            Self::Threshold(threshold) if threshold.property.path == *path => threshold.truth(twin, Some(value)),
+            Self::Threshold(_) => None,
+        }
+    }
+
+    pub(crate) fn holds(&self, twin: TwinFields<'_>) -> bool {
+        self.truth(twin) == Some(true)
+    }
+
+    /// The properties that the condition names.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = (SectionKind, &Path)> {
+        let (query, watched) = match self {
+            Self::Query(condition) => (Some(condition), None),
+            Self::Threshold(threshold) => (None, Some((SectionKind::Reported, &threshold.property.path))),
+        };
+        query.into_iter().flat_map(Condition::paths).chain(watched)
+    }
+}
