@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twin_workloads::counters::{ACKNOWLEDGED, EVENTS, EVENTS_ARRIVE, MONOTONIC, NOT_LOST};
 use twin_workloads::ledger::Report;
-use twin_workloads::mqtt::{Fleet, Options};
+use twin_workloads::mqtt::{Brokers, Fleet, Options};
 
 use super::driver::Audit;
 use super::single_node::{self, KillPlan};
@@ -29,7 +29,8 @@ pub(crate) fn run(args: &MqttAuditArgs) -> anyhow::Result<bool> {
     let ca = std::fs::read_to_string(data_dir.join("ca.pem"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = Audit::new(nodes, scratch.path(), seed)?.run(|audit| {
-        let options = Options { devices: args.devices as usize, brokers: vec![broker], ca, pause: Duration::ZERO };
+        let brokers = Brokers::new(vec![broker], &ca);
+        let options = Options { devices: args.devices as usize, brokers, pause: Duration::ZERO };
         let fleet = Fleet::register(audit.testbed, options);
         audit.senders.extend(fleet.devices.chunks(1));
         runtime.spawn(fleet.run());

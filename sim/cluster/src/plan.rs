@@ -4,6 +4,7 @@ use std::fmt;
 
 use clap::ValueEnum;
 use rand::{random_bool, random_range};
+use twin_workloads::escalations::delivery::SPEEDUP;
 use twin_workloads::pick;
 
 use crate::faults::Fault;
@@ -29,6 +30,8 @@ pub struct Plan {
     pub shared_uplink: bool,
     /// Divides the waiting times of the controller of cells.
     pub controller_speedup: u32,
+    /// Divides the delays of notifications and lapses. The workloads rely on the default.
+    pub delivery_speedup: u32,
     /// Gives a node's zone by its name.
     pub zone_of: fn(&str) -> Option<&'static str>,
     /// The workloads, which run together.
@@ -64,6 +67,7 @@ impl Default for Plan {
             labels: 0,
             shared_uplink: false,
             controller_speedup: 1,
+            delivery_speedup: SPEEDUP,
             zone_of: |_| None,
             workloads: Vec::new(),
             faults: Vec::new(),

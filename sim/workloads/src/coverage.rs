@@ -1,14 +1,15 @@
 //! Chillers whose true temperatures the workload owns, under faulty probes, careless edits and a failing mail server.
 //!
-//! 1. **A warm chiller is noticed:** a receiver has accepted its alarm or its lapse, and no end of that, or the heartbeat has stopped. This also
-//!    holds after a restore.
+//! 1. **A chiller beyond its limit is noticed within four hours:** a receiver has accepted an alarm about it, and no end of that, or the
+//!    heartbeat has stopped. No cause is exempt. This also holds after a restore.
 //! 2. **No alarm ends as `recovered` during its warm spell.**
 //! 3. **After a repair all chillers are watched, the heartbeat resumes, and nobody is told anything.**
 
 mod chiller;
+mod definitions;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -19,15 +20,19 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use twin_wires::receiver::Receiver;
 
-use self::chiller::{COLD, Chiller, EXPECT, Probe};
+pub use self::chiller::Probe;
+use self::chiller::{COLD, Chiller, Way};
 use crate::agent::Agent;
-use crate::escalations::delivery::Routes;
+use crate::escalations::delivery::{Routes, SPEEDUP};
 use crate::json::items;
 use crate::ledger::{check, note, settle, tally};
+use crate::mqtt::{Brokers, Publisher};
 use crate::office::Office;
 use crate::testbed::{Testbed, pick};
 
-/// Longer than a lapse's delay and its e-mail take.
+/// The bound of the first law.
+const NOTICED_WITHIN: Duration = Duration::from_secs(4 * 3600 / SPEEDUP as u64);
+/// Longer than a short lapse's delay and its e-mail take.
 const QUIET: Duration = Duration::from_secs(9);
 
 /// The surroundings of the workload.
@@ -38,181 +43,208 @@ pub struct Options {
     pub webhook: &'static Receiver,
     /// A box of the first store.
     pub agent: Agent,
+    /// The nodes' MQTT listeners.
+    pub brokers: Brokers,
     /// A node whose clock has jumped cannot order posted readings, so the second law spares them.
     pub has_clock_jumps: bool,
     /// No other workload gives the stores problems.
     pub is_alone: bool,
 }
 
-struct Chain {
+/// The chillers, which keep measuring.
+pub struct Chain {
     options: Options,
     chillers: Vec<Chiller>,
     /// Changes with a restore.
     office: Mutex<Office>,
-    spell: AtomicU64,
+    spell: AtomicU32,
     is_measuring: AtomicBool,
 }
 
-/// The definitions, each with its path and a careless edit of one member.
-fn definitions() -> [(&'static str, Value, (&'static str, Value)); 4] {
-    let tags = json!({"kind": "chiller", "limit": 8});
-    let messages = json!({"twin": "{/id}", "time": "/at", "reported": {"celsius": "/celsius", "battery": "/battery"}, "expect": EXPECT});
-    let rule = json!({
-        "where": "tags.kind = 'chiller'", "when": "properties.reported.celsius > tags.limit", "for": "PT1S",
-        "until": "properties.reported.celsius < 6", "alarm": {"severity": "critical"},
-    });
-    let policy = json!({"alarms": ["thaw"], "steps": [{"to": {"role": "manager"}}], "fallback": {"address": "office@chain.example"}});
-    let wrong_pointer = json!({"twin": "{/id}", "time": "/at", "reported": {"celsius": "/celcius", "battery": "/battery"}, "expect": EXPECT});
-    [
-        ("templates/chiller-boxed", json!({"id": "chiller-b*", "tags": tags}), ("title", json!("Chillers"))),
-        (
-            "templates/chiller-posted",
-            json!({"id": "chiller-p*", "tags": tags, "messages": messages}),
-            ("messages", pick(&[Value::Null, wrong_pointer])),
-        ),
-        (
-            "rules/thaw",
-            rule,
-            pick(&[
-                ("until", json!("properties.reported.celsius > 6")),
-                ("when", json!("properties.reported.celsius > tags.max")),
-                ("for", json!("PT2S")),
-            ]),
-        ),
-        ("policies/thaw", policy, ("alarms", json!(["thwa"]))),
-    ]
-}
-
-/// Installs two chillers on the box and two in each store, and starts the faults.
+/// Installs the chillers, and starts the faults.
 pub fn start(testbed: &'static Testbed, options: Options) {
-    let chiller = |id, site: &String, agent| Chiller {
-        id,
-        site: site.clone(),
-        agent,
-        celsius: COLD.into(),
-        probe: Probe::Working.into(),
-        last_cold: Mutex::default(),
-    };
-    let boxed = (0..2).map(|at| chiller(format!("chiller-b{at}"), &testbed.stores[0], Some(options.agent.clone())));
-    let posted =
-        (0..2 * testbed.stores.len()).map(|at| chiller(format!("chiller-p{at}"), &testbed.stores[at / 2], None));
-    let chillers = boxed.chain(posted).collect();
-    let chain: &'static Chain = Box::leak(Box::new(Chain {
-        options,
-        chillers,
-        office: testbed.office.clone().into(),
-        spell: 10.into(),
-        is_measuring: true.into(),
-    }));
-    let routes = chain.options.routes;
-    testbed
-        .office
-        .put("sinks/heartbeat", json!({"format": "heartbeat", "url": format!("http://{}/", routes.monitor.addr)}));
-    chain.repair();
-    for chiller in &chain.chillers {
-        std::thread::spawn(move || {
-            loop {
-                if chain.is_measuring.load(Relaxed) {
-                    drop(chiller.measure(&chain.office()));
-                }
-                sleep(Duration::from_millis(random_range(700..1300)));
-            }
-        });
-    }
-    settle("new chillers are watched", || chain.ensure_watched());
-
+    let chain = Chain::install(testbed, options);
     let has_mail_faults = random_bool(0.5);
     if has_mail_faults {
-        testbed.repeat(3000, || routes.disturb(&testbed.office));
+        testbed.repeat(3000, || chain.options.routes.disturb(&testbed.office));
     }
-    testbed.repeat(1000, || chain.disturb());
+
+    testbed.repeat(600, || chain.disturb());
     testbed.repeat(2000, || chain.check_recoveries());
-    testbed.add_phase(move || chain.warm_all(has_mail_faults));
-    testbed.add_phase(|| {
-        chain.heal();
-        // Replicas are compared next, which needs twins at rest.
-        chain.is_measuring.store(false, Relaxed);
-    });
-    testbed.after_restore(|restored| {
-        *chain.office.lock() = restored.clone();
-        routes.repair(restored);
-        for sink in ["mail", "webhook"] {
-            drop(restored.call("POST", &format!("sinks/{sink}/resume"), Value::Null));
-        }
-        chain.warm_all(false);
-    });
+    testbed.add_phase(move || chain.spoil_all(has_mail_faults));
+    chain.heal_at_end(testbed);
 }
 
 impl Chain {
+    /// Installs a chiller with a watch and one with a rule for each way in. Each store has two posted ones.
+    ///
+    /// After a restore, all are spoilt and must be noticed.
+    pub fn install(testbed: &'static Testbed, options: Options) -> &'static Self {
+        let first = &testbed.stores[0];
+        let mut chillers = Vec::new();
+        for kind in ['w', 'r'] {
+            let name = |way: &str| format!("chiller-{kind}-{way}");
+            let publisher = Publisher::register(&testbed.office, first, &name("mqtt"), options.brokers.clone());
+            chillers.extend([
+                Chiller::new(name("box"), first, Way::Reported(options.agent.clone())),
+                Chiller::new(name("bus"), first, Way::Polled(options.agent.clone())),
+                Chiller::new(name("mqtt"), first, Way::Mqtt(Box::new(publisher.into()))),
+            ]);
+            chillers
+                .extend(testbed.stores.iter().map(|site| Chiller::new(name(&format!("{site}.")), site, Way::Posted)));
+        }
+
+        let routes = options.routes;
+        let office = testbed.office.clone().into();
+        let chain: &'static Self =
+            Box::leak(Box::new(Self { options, chillers, office, spell: 0.into(), is_measuring: true.into() }));
+        let heartbeat = json!({"format": "heartbeat", "url": format!("http://{}/", routes.monitor.addr)});
+        testbed.office.put("sinks/heartbeat", heartbeat);
+        chain.repair();
+
+        for chiller in &chain.chillers {
+            std::thread::spawn(move || {
+                loop {
+                    if chain.is_measuring.load(Relaxed) {
+                        drop(chiller.measure(&chain.office()));
+                    }
+                    sleep(Duration::from_millis(random_range(1000..4000)));
+                }
+            });
+        }
+        settle("new chillers are watched", || chain.ensure_watched());
+
+        testbed.after_restore(|restored| {
+            *chain.office.lock() = restored.clone();
+            routes.repair(restored);
+            for sink in ["mail", "webhook"] {
+                drop(restored.call("POST", &format!("sinks/{sink}/resume"), Value::Null));
+            }
+            chain.spoil_all(false);
+        });
+        chain
+    }
+
+    /// Repairs everything after the final checks, and checks the third law.
+    pub fn heal_at_end(&'static self, testbed: &Testbed) {
+        testbed.add_phase(|| {
+            self.heal();
+            // Replicas are compared next, which needs twins at rest.
+            self.is_measuring.store(false, Relaxed);
+        });
+    }
+
     fn office(&self) -> Office {
         self.office.lock().clone()
     }
 
-    fn warm(&self, chiller: &Chiller) {
+    fn named(&self, start: &str) -> &Chiller {
+        self.chillers.iter().find(|chiller| chiller.name.starts_with(start)).expect("a chiller has that name")
+    }
+
+    /// Tries to patch the tags of the chiller whose name begins like this.
+    pub fn retag(&self, name: &str, tags: &Value) {
+        note(format_args!("{name} gets the tags {tags}"));
+        drop(self.office().attempt("PATCH", &format!("twins/{}", self.named(name).id()), json!({ "tags": tags })));
+    }
+
+    /// Breaks or repairs a chiller's probe.
+    pub fn set_probe(&self, name: &str, probe: Probe) {
+        note(format_args!("the probe of {name} is {probe:?}"));
+        *self.named(name).probe.lock() = probe;
+    }
+
+    /// Tries to store a definition with some members replaced, or to delete it if `mistake` is `null`.
+    pub fn edit(&self, path: &str, mistake: &Value) {
+        note(format_args!("{path} is edited: {mistake}"));
+        for definition in definitions::all().iter().filter(|definition| definition.path == path) {
+            let method = if mistake.is_null() { "DELETE" } else { "PUT" };
+            drop(self.office().attempt(method, path, definition.with(mistake)));
+        }
+    }
+
+    /// Takes a chiller beyond a limit that binds. A minimum does so only under a watch.
+    fn spoil(&self, chiller: &Chiller) {
         let mut celsius = chiller.celsius.lock();
         if *celsius == COLD {
-            *celsius = self.spell.fetch_add(1, Relaxed);
+            let excess = f64::from(10 + self.spell.fetch_add(1, Relaxed)) / 10.0;
+            *celsius = if chiller.is_watched() && random_bool(0.3) { 2.0 - excess } else { 8.0 + excess };
         }
     }
 
     /// Changes a temperature, or breaks or repairs one link of the chain.
     fn disturb(&self) {
+        use Probe::{Dead, Garbling, Odd, Omitting, Shorted, Working};
+
         let chiller = &self.chillers[random_range(0..self.chillers.len())];
-        match random_range(0..10) {
-            0..=1 => self.warm(chiller),
+        match random_range(0..12) {
+            0..=1 => self.spoil(chiller),
             2 => *chiller.celsius.lock() = COLD,
-            3..=6 => {
-                let probe = pick(&[Probe::Working, Probe::Dead, Probe::Omitting, Probe::Garbling, Probe::Odd]);
-                note(format_args!("the probe of {} is {probe:?}", chiller.id));
-                *chiller.probe.lock() = probe;
+            3..=5 => self.set_probe(&chiller.name, pick(&[Working, Working, Dead, Omitting, Garbling, Shorted, Odd])),
+            6..=7 => {
+                let limit = |limit: Value| json!({"kind": "chiller", "limit": limit});
+                let tags = pick(&[
+                    json!({"kind": "freezer"}),
+                    limit(Value::Null),
+                    limit("8".into()),
+                    limit(80.into()),
+                    limit(8.into()),
+                ]);
+                self.retag(&chiller.name, &tags);
             }
-            7 => {
-                let tags =
-                    pick(&[json!({"kind": "freezer"}), json!({"limit": null}), json!({"kind": "chiller", "limit": 8})]);
-                note(format_args!("{} gets the tags {tags}", chiller.id));
-                drop(self.office().attempt("PATCH", &format!("twins/{}", chiller.id), json!({ "tags": tags })));
+            8 if matches!(chiller.way, Way::Posted) => {
+                self.set_probe(&chiller.name, pick(&[Working, Dead]));
+                self.replace(&chiller.name);
             }
             _ => {
-                let (path, mut body, (member, mistake)) = pick(&definitions());
-                if random_bool(0.3) {
-                    body[member] = mistake;
-                }
-                note(format_args!("{path} gets the {member} {}", body[member]));
-                drop(self.office().attempt("PUT", path, body));
+                let definition = pick(&definitions::all());
+                self.edit(definition.path, &if random_bool(0.5) { definition.mistake() } else { json!({}) });
             }
         }
+    }
+
+    /// Gives a chiller whose readings are posted a new id.
+    pub fn replace(&self, name: &str) {
+        let chiller = self.named(name);
+        let next = chiller.generation.load(Relaxed) + 1;
+        note(format_args!("{} is replaced", chiller.id()));
+
+        let body = json!({"by": chiller.id_of(next), "force": true});
+        self.office().must("POST", &format!("twins/{}/replace", chiller.id()), body);
+        chiller.generation.store(next, Relaxed);
     }
 
     fn repair(&self) {
         let office = self.office();
         self.options.routes.repair(&office);
         office.must("POST", "sinks/mail/resume", Value::Null);
-        for (path, body, _) in definitions() {
-            office.put(path, body);
+        for definition in definitions::all() {
+            office.put(definition.path, definition.body);
         }
+
         for chiller in &self.chillers {
             *chiller.celsius.lock() = COLD;
             *chiller.probe.lock() = Probe::Working;
-            office.put(
-                &format!("twins/{}", chiller.id),
-                json!({"site": chiller.site, "tags": {"kind": "chiller", "limit": 8}}),
-            );
+            let twin = json!({"site": chiller.site, "tags": {"kind": "chiller", "limit": 8}});
+            office.put(&format!("twins/{}", chiller.id()), twin);
         }
     }
 
     fn check_recoveries(&self) {
         let Ok(cleared) = self.office().attempt("GET", "alarms?state=cleared&limit=1000", Value::Null) else { return };
-        for chiller in self.chillers.iter().filter(|chiller| chiller.agent.is_some() || !self.options.has_clock_jumps) {
+        for chiller in
+            self.chillers.iter().filter(|chiller| !matches!(chiller.way, Way::Posted) || !self.options.has_clock_jumps)
+        {
             let celsius = *chiller.celsius.lock();
             let of_spell = |alarm: &&Value| {
-                celsius != COLD && alarm["deviceId"] == *chiller.id && alarm["details"]["celsius"] == celsius
+                celsius != COLD && alarm["deviceId"] == chiller.id() && alarm["details"]["celsius"] == celsius
             };
             let wrong = items(&cleared["items"]).iter().filter(of_spell).find(|alarm| alarm["ending"] == "recovered");
             check("no alarm recovers during its warm spell", wrong.is_none(), || json!(wrong).to_string());
         }
     }
 
-    /// An alarm that a receiver has got with the chiller's id, and believes to be open.
+    /// An alarm that a receiver has got with one of the chiller's ids, and believes to be open.
     fn known_alarm(&self, chiller: &Chiller) -> Option<String> {
         let mut known = BTreeSet::new();
         for mail in self.options.routes.mailbox.received() {
@@ -222,9 +254,9 @@ impl Chain {
                     continue;
                 };
                 let key = (alarm.to_owned(), mail.to.clone());
-                if state != "Critical" {
+                if !["Critical", "Major"].contains(&state) {
                     known.remove(&key);
-                } else if paragraph.contains(&chiller.id) {
+                } else if paragraph.contains(&chiller.name) {
                     known.insert(key);
                 }
             }
@@ -235,7 +267,7 @@ impl Chain {
             let data = &message["data"];
             let key = (data["name"].as_str().unwrap_or_default().to_owned(), String::new());
             // The sink gets all alarms of sites, so only a step counts.
-            if data["change"] == "repeated" && data["details"].to_string().contains(&chiller.id) {
+            if data["change"] == "repeated" && data["details"].to_string().contains(&chiller.name) {
                 known.insert(key);
             } else if data["change"] == "cleared" && data["ending"] != "superseded" {
                 known.remove(&key);
@@ -244,50 +276,56 @@ impl Chain {
         known.pop_first().map(|(alarm, _)| alarm)
     }
 
-    fn pair(&self, chiller: &Chiller) -> Value {
-        let pairs = self.office().get(&format!("sites/{}/coverage", chiller.site));
-        items(&pairs["items"])
-            .iter()
-            .find(|pair| pair["deviceId"] == *chiller.id && pair["name"] == "thaw")
-            .cloned()
-            .unwrap_or_default()
+    fn pairs(&self, chiller: &Chiller) -> Vec<Value> {
+        let pairs = self.office().attempt("GET", &format!("sites/{}/coverage", chiller.site), Value::Null);
+        let is_own = |pair: &&Value| pair["deviceId"].as_str().is_some_and(|id| id.starts_with(&chiller.name));
+        pairs.map_or_else(|_| Vec::new(), |pairs| items(&pairs["items"]).iter().filter(is_own).cloned().collect())
     }
 
-    /// Warms all chillers, while the last faults of probes, definitions and mail stay.
-    fn warm_all(&self, may_stop_heartbeat: bool) {
-        note("all chillers get warm");
-        self.chillers.iter().for_each(|chiller| self.warm(chiller));
+    /// Takes all chillers beyond a limit, while the last faults of probes, definitions and mail stay, and checks the first law.
+    pub fn spoil_all(&self, may_stop_heartbeat: bool) {
+        note("all chillers go beyond a limit");
+        self.chillers.iter().for_each(|chiller| self.spoil(chiller));
         self.is_measuring.store(true, Relaxed);
-        let up_at = Instant::now();
+
+        let begun = Instant::now();
+        let outcome = |chiller| {
+            let has_stopped = || may_stop_heartbeat && self.options.routes.has_stopped(begun);
+            self.known_alarm(chiller).or_else(|| has_stopped().then(|| "a stopped heartbeat".to_owned()))
+        };
+
         // The lapses of the cluster's own faults must not count, and end meanwhile.
-        sleep(QUIET);
-        for chiller in &self.chillers {
-            settle("a warm chiller is noticed", || {
-                let outcome = match self.known_alarm(chiller) {
-                    Some(alarm) => alarm.split(' ').next().unwrap_or_default().to_owned(),
-                    None if may_stop_heartbeat && self.options.routes.has_stopped(up_at) => "heartbeat".to_owned(),
-                    None => {
-                        let pair = self.pair(chiller);
-                        let probe = *chiller.probe.lock();
-                        ensure!(
-                            pair["cause"] == "pending",
-                            "nobody knows of {}, whose probe is {probe:?}: {pair}",
-                            chiller.id
-                        );
-                        "exempt as pending".to_owned()
-                    }
-                };
-                tally(&format!("warm chillers: {outcome}"), 1);
-                Ok(())
+        let mut all_known_since = begun;
+        while all_known_since.elapsed() < QUIET {
+            sleep(Duration::from_secs(1));
+            let Some(chiller) = self.chillers.iter().find(|chiller| outcome(chiller).is_none()) else { continue };
+
+            all_known_since = Instant::now();
+            check("a chiller beyond its limit is noticed", begun.elapsed() < NOTICED_WITHIN, || {
+                let state = (*chiller.celsius.lock(), *chiller.probe.lock());
+                format!("nobody knows of {}, which is {state:?}: {}", chiller.id(), json!(self.pairs(chiller)))
             });
+        }
+
+        for alarm in self.chillers.iter().filter_map(outcome) {
+            let kind = alarm.split(" (").next().unwrap_or_default();
+            tally(
+                &format!(
+                    "spoilt chillers noticed by {}",
+                    if kind.contains("chiller-") { "an own alarm" } else { kind }
+                ),
+                1,
+            );
         }
         self.check_recoveries();
     }
 
     fn ensure_watched(&self) -> anyhow::Result<()> {
         for chiller in &self.chillers {
-            let pair = self.pair(chiller);
-            ensure!(pair.is_object() && pair["cause"].is_null(), "{}: {pair}", chiller.id);
+            let pairs = self.pairs(chiller);
+            let is_watched =
+                pairs.iter().any(|pair| pair["kind"] == "rule") && pairs.iter().all(|pair| pair["cause"].is_null());
+            ensure!(is_watched, "{}: {}", chiller.id(), json!(pairs));
         }
         Ok(())
     }
@@ -306,7 +344,9 @@ impl Chain {
         let earlier = routes.mailbox.received().len();
         sleep(QUIET);
         let mails = routes.mailbox.received();
-        let is_alarm = |paragraph: &str| paragraph.starts_with("Critical") && paragraph.contains("chiller-");
+        let is_alarm = |paragraph: &str| {
+            ["Critical", "Major"].iter().any(|state| paragraph.starts_with(state)) && paragraph.contains("chiller-")
+        };
         let told = mails[earlier..].iter().find(|mail| mail.text.replace('\r', "").split("\n\n").any(is_alarm));
         check("watched and cold chillers tell nobody", told.is_none(), || format!("{told:?}"));
         if self.options.is_alone {

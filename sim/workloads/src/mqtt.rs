@@ -1,11 +1,12 @@
-//! Counting devices that speak MQTT, through any node. Each repeats a message until that has a PUBACK.
+//! Devices that speak MQTT, through any node. Each counting one repeats a message until that has a PUBACK.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -16,20 +17,86 @@ use crate::counters;
 use crate::device::{Device, Step};
 use crate::json::text;
 use crate::ledger::settings;
-use crate::office::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::office::{CONNECT_TIMEOUT, Office, RESPONSE_TIMEOUT};
 use crate::testbed::{Testbed, pick};
 
 const PREFIX: &str = "lamp-";
 
+/// The MQTT listeners of a cluster.
+#[derive(Clone)]
+pub struct Brokers {
+    addresses: Vec<SocketAddr>,
+    tls: TlsConnector,
+}
+
+impl Brokers {
+    /// `ca` is the cluster's CA certificate, in PEM.
+    pub fn new(addresses: Vec<SocketAddr>, ca: &str) -> Self {
+        let mut config = client_config(ca).expect("the CA is valid");
+        config.alpn_protocols = vec![b"mqtt".to_vec()];
+        Self { addresses, tls: TlsConnector::from(Arc::new(config)) }
+    }
+
+    async fn connect(&self, id: &str, key: &str) -> anyhow::Result<Client> {
+        let connect = async {
+            let stream = TcpStream::connect(pick(&self.addresses)).await?;
+            stream.set_nodelay(true)?;
+            let stream = self.tls.connect(SERVER_NAME.try_into()?, stream).await?;
+
+            let password = Some(key.as_bytes());
+            let login = Login {
+                version: Version::V3,
+                client_id: id,
+                is_clean: true,
+                keep_alive_s: 0,
+                user: Some(id),
+                password,
+            };
+            Ok(Client::connect(Box::new(stream), login).await?)
+        };
+        timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, connect).await?
+    }
+}
+
+/// A device for a blocking caller. It keeps its connection between reports.
+pub(crate) struct Publisher {
+    id: String,
+    key: String,
+    brokers: Brokers,
+    client: Option<Client>,
+    runtime: Runtime,
+}
+
+impl Publisher {
+    pub(crate) fn register(office: &Office, site: &str, id: &str, brokers: Brokers) -> Self {
+        let registered = office.must("POST", &format!("sites/{site}/mqtt-devices"), json!({ "id": id }));
+        let runtime = Builder::new_current_thread().enable_all().build().expect("cannot start a runtime");
+        Self { id: id.to_owned(), key: text(&registered["key"]).to_owned(), brokers, client: None, runtime }
+    }
+
+    /// Tries once. A failure ends the connection.
+    pub(crate) fn report(&mut self, values: &Value) -> anyhow::Result<()> {
+        self.runtime.block_on(async {
+            let mut client = match self.client.take() {
+                Some(client) => client,
+                None => self.brokers.connect(&self.id, &self.key).await?,
+            };
+            client.publish(&format!("twins/{}/reported", self.id), values.to_string().into())?;
+            timeout(RESPONSE_TIMEOUT, client.wait_until_accepted()).await??;
+
+            self.client = Some(client);
+            Ok(())
+        })
+    }
+}
+
 /// The devices to create.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// The number of devices.
     pub devices: usize,
-    /// The nodes' MQTT addresses.
-    pub brokers: Vec<SocketAddr>,
-    /// The cluster's CA certificate, in PEM.
-    pub ca: String,
+    /// The nodes' listeners.
+    pub brokers: Brokers,
     /// The pause between two reports of a device.
     pub pause: Duration,
 }
@@ -41,7 +108,6 @@ pub struct Fleet {
     keys: Vec<String>,
     testbed: &'static Testbed,
     options: Options,
-    tls: TlsConnector,
 }
 
 impl Fleet {
@@ -52,10 +118,8 @@ impl Fleet {
         let registered =
             counters::register(devices, |device| testbed.office.must("POST", &path, json!({"id": device.id})));
         let keys = registered.iter().map(|device| text(&device["key"]).to_owned()).collect();
-        let mut config = client_config(&options.ca).expect("the CA is valid");
-        config.alpn_protocols = vec![b"mqtt".to_vec()];
         counters::start(testbed, PREFIX, devices.iter().collect::<Vec<_>>().leak());
-        Box::leak(Box::new(Self { devices, keys, testbed, options, tls: TlsConnector::from(Arc::new(config)) }))
+        Box::leak(Box::new(Self { devices, keys, testbed, options }))
     }
 
     /// Runs the devices until the future is dropped.
@@ -69,19 +133,9 @@ impl Fleet {
         self.devices.iter().zip(&self.keys).map(run).collect::<JoinSet<()>>().join_all().await;
     }
 
-    async fn connect(&self, id: &str, key: &str) -> anyhow::Result<Client> {
-        let stream = TcpStream::connect(pick(&self.options.brokers)).await?;
-        stream.set_nodelay(true)?;
-        let stream = self.tls.connect(SERVER_NAME.try_into()?, stream).await?;
-        let password = Some(key.as_bytes());
-        let login =
-            Login { version: Version::V3, client_id: id, is_clean: true, keep_alive_s: 0, user: Some(id), password };
-        Ok(Client::connect(Box::new(stream), login).await?)
-    }
-
     /// Follows each report by an event with its number. Returns only if the connection fails.
     async fn report(&self, device: &Device, key: &str) -> anyhow::Result<()> {
-        let mut client = timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, self.connect(&device.id, key)).await??;
+        let mut client = self.options.brokers.connect(&device.id, key).await?;
         loop {
             if !self.testbed.has_load() {
                 sleep(settings().retry_pause).await;

@@ -49,6 +49,11 @@ pub(super) fn start(world: &'static World) {
     });
 }
 
+/// Takes a backup, which is restored in the cluster's place at the end of a scenario.
+pub fn back_up(world: &World) {
+    BACKUPS.lock().push((retry("taking a backup", || download(&world.office)), Vec::new()));
+}
+
 /// Loses all nodes, restores the remaining backup as `n1`, and lets the boxes reach it. Does nothing without a backup.
 pub(crate) fn restore_in_place(world: &World) {
     let Some((backup, checks)) = BACKUPS.lock().pop() else { return };

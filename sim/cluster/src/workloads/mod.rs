@@ -5,6 +5,7 @@ mod boxes;
 mod contents;
 mod workload;
 
+pub use backups::back_up;
 pub(crate) use backups::restore_in_place;
 pub use boxes::start_agent;
-pub use workload::Workload;
+pub use workload::{Workload, start_chillers};

@@ -73,19 +73,33 @@ impl Workload {
             Self::Swaps => swaps::start(testbed),
             Self::Changes => changes::start(testbed),
             Self::Contents => contents::start(world),
-            Self::Coverage => {
-                let options = coverage::Options {
-                    routes: &world.routes,
-                    webhook: &world.webhook,
-                    agent: boxes::start_agent(world, &testbed.stores[0], "cold-room"),
-                    has_clock_jumps: world.plan.faults.contains(&Fault::ClockJump),
-                    is_alone: world.plan.workloads.iter().all(|other| matches!(other, Self::Coverage | Self::Backups)),
-                };
-                coverage::start(testbed, options);
-            }
+            Self::Coverage => coverage::start(testbed, coverage_options(world)),
             Self::Backups => backups::start(world),
         }
     }
+}
+
+/// Installs the chillers of [`Workload::Coverage`] without its faults, for a scenario.
+pub fn start_chillers(world: &'static World) -> &'static coverage::Chain {
+    let chain = coverage::Chain::install(world.testbed, coverage_options(world));
+    chain.heal_at_end(world.testbed);
+    chain
+}
+
+fn coverage_options(world: &'static World) -> coverage::Options {
+    coverage::Options {
+        routes: &world.routes,
+        webhook: &world.webhook,
+        agent: boxes::start_agent(world, &world.testbed.stores[0], "cold-room"),
+        brokers: brokers(world),
+        has_clock_jumps: world.plan.faults.contains(&Fault::ClockJump),
+        is_alone: world.plan.workloads.iter().all(|other| matches!(other, Workload::Coverage | Workload::Backups)),
+    }
+}
+
+fn brokers(world: &World) -> mqtt::Brokers {
+    let ca = std::fs::read_to_string(world.node(0).folder().join("ca.pem")).expect("a node has its CA");
+    mqtt::Brokers::new(world.nodes.iter().map(Node::mqtt_address).collect(), &ca)
 }
 
 fn start_counters(world: &'static World) {
@@ -120,10 +134,8 @@ fn start_counters(world: &'static World) {
 }
 
 fn start_mqtt(world: &'static World) {
-    let ca = std::fs::read_to_string(world.node(0).folder().join("ca.pem")).expect("a node has its CA");
-    let brokers = world.nodes.iter().map(Node::mqtt_address).collect();
-    let fleet =
-        Fleet::register(world.testbed, mqtt::Options { devices: 1, brokers, ca, pause: Duration::from_millis(300) });
+    let options = mqtt::Options { devices: 1, brokers: brokers(world), pause: Duration::from_millis(300) };
+    let fleet = Fleet::register(world.testbed, options);
     world.boxes.lock().push(Machine::start("lamp", 1, async move |_, stop| {
         stop.run_until_cancelled(fleet.run()).await;
         Ok(())

@@ -1,8 +1,6 @@
 //! The checks of the cluster itself.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::process::ExitCode;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -10,7 +8,7 @@ use twin_client::{ApiPath, Request};
 use twin_workloads::json::{items, number, text};
 use twin_workloads::ledger::{check, report, settle};
 
-use super::{Node, World};
+use super::World;
 
 /// Compares, throughout the run, which node says that it leads each group and term.
 pub(super) fn watch_leaders(world: &'static World) {
@@ -85,13 +83,9 @@ pub(super) fn compare_replicas(world: &World) {
 }
 
 /// Runs `twinctl doctor`, whose findings go to the log.
-pub(super) fn ask_doctor(world: &World, token: &str) {
-    let file = std::env::temp_dir().join("doctor.token");
-    std::fs::write(&file, token).expect("cannot write the token");
-    let urls = world.nodes.iter().map(Node::url).collect::<Vec<_>>().join(",");
-    let arguments = ["twinctl", "doctor", "--url", &urls, "--token-file", &file.to_string_lossy()].map(OsString::from);
+pub(super) fn ask_doctor(world: &World) {
     settle("the doctor finds nothing wrong", || {
-        ensure!(twinctl::run(arguments.to_vec()) == ExitCode::SUCCESS, "its findings are in the log");
+        ensure!(world.twinctl(&["doctor"]), "its findings are in the log");
         Ok(())
     });
 }

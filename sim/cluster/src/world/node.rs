@@ -107,7 +107,7 @@ fn options(
             .map(|host| host.to_string().parse())
             .collect::<Result<_, _>>()
             .map_err(anyhow::Error::msg)?,
-        delivery_speedup: Some(twin_workloads::escalations::delivery::SPEEDUP),
+        delivery_speedup: Some(plan.delivery_speedup),
         runner: RunnerCommand::on_thread(),
         ..NodeOptions::local(machine.folder())
     };

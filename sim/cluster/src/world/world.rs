@@ -3,7 +3,9 @@
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::process::ExitCode;
 use tokio_util::sync::CancellationToken;
 use twin_wires::receiver::Receiver;
 use twin_workloads::escalations::delivery::Routes;
@@ -31,7 +33,8 @@ pub struct World {
     pub(crate) cells: Vec<String>,
     pub(crate) lines: Lines,
     pub(crate) webhook: Receiver,
-    pub(crate) routes: Routes,
+    /// The mail server and the monitor of the heartbeat.
+    pub routes: Routes,
     /// The addresses of the webhook and the routes.
     pub(crate) sink_hosts: Vec<SocketAddr>,
 }
@@ -127,6 +130,16 @@ impl World {
         health::await_health(self);
     }
 
+    /// Runs `twinctl` as the administrator. Returns whether it has succeeded.
+    pub fn twinctl(&self, arguments: &[&str]) -> bool {
+        let file = std::env::temp_dir().join("twinctl.token");
+        std::fs::write(&file, &self.token).expect("cannot write the token");
+
+        let urls = self.nodes.iter().map(Node::url).collect::<Vec<_>>().join(",");
+        let common = ["twinctl", "--url", &urls, "--token-file", &file.to_string_lossy()].map(OsString::from);
+        twinctl::run(common.into_iter().chain(arguments.iter().map(OsString::from)).collect()) == ExitCode::SUCCESS
+    }
+
     /// Returns the machines of all nodes and boxes.
     pub fn machines(&self) -> Vec<&'static Machine> {
         let others = [self.added_nodes.lock().clone(), self.boxes.lock().clone()].concat();
@@ -168,6 +181,6 @@ impl World {
         }
         self.await_health();
         health::compare_replicas(self);
-        health::ask_doctor(self, &self.token);
+        health::ask_doctor(self);
     }
 }

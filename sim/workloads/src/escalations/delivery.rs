@@ -31,9 +31,11 @@ const COMMANDS: [&str; 6] = ["MAIL", "RCPT TO:<manager-1", "RCPT TO:<manager", "
 
 /// The servers outside the cluster.
 pub struct Routes {
-    pub(crate) mailbox: Mailbox,
+    /// The mail server.
+    pub mailbox: Mailbox,
     chat: Receiver,
-    pub(crate) monitor: Receiver,
+    /// The receiver of the heartbeat.
+    pub monitor: Receiver,
 }
 
 impl Routes {

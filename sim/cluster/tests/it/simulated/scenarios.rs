@@ -95,19 +95,6 @@ fn a_node_whose_disk_fails_at_any_moment_of_its_start_exits_and_starts_again() {
 }
 
 #[twin_sim_kernel::test]
-fn warm_chillers_are_noticed_after_a_power_cut_and_after_a_restore() {
-    scenario(
-        Plan { nodes: 1, stores: 3, workloads: vec![Workload::Coverage, Workload::Backups], ..Plan::default() },
-        |world| {
-            sleep(Duration::from_secs(15));
-            world.node(0).cut_power();
-            world.node(0).restart();
-            sleep(Duration::from_secs(15));
-        },
-    );
-}
-
-#[twin_sim_kernel::test]
 fn entries_behind_a_refused_one_take_no_effect() {
     let workloads = vec![Workload::Counters, Workload::Transfers];
     run(Plan { nodes: 1, workloads, faults: vec![Fault::RefusedEntry], seconds: 8, ..Plan::default() });
