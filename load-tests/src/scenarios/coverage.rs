@@ -38,26 +38,45 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         anyhow::ensure!(status == 200 && !response.to_string().contains("not checked"), "{status}: {response}");
         Ok(begun.elapsed().as_secs_f64())
     };
+    let audit = || seconds("config:test", &json!({"effects": {"enableCoverage": true}}));
+    let await_sweep = || {
+        while rest.ask(Method::GET, "/api/v1/rules/warm", None, None)?.1["cells"]["first"]["sitesToSweep"] != 0 {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        anyhow::Ok(())
+    };
     let without = idle_percent(bench, &stage, 2 * bench.plan.write_slice)?;
 
     bench.doing("applying four rules to all twins");
     put_rules(&stage)?;
-    while rest.ask(Method::GET, "/api/v1/rules/warm", None, None)?.1["cells"]["first"]["sitesToSweep"] != 0 {
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    await_sweep()?;
     let rule = json!({"when": "properties.reported.temperature > tags.limit", "alarm": {}});
     let draft = json!({"definitions": [{"kind": "rules", "name": "warm", "definition": rule}], "effects": {}});
     let [mut previews, mut audits, mut queries] = [const { Vec::new() }; 3];
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("previews, repeat {}", repeat + 1));
         previews.push(seconds("config:test", &draft)?);
-        audits.push(seconds("config:test", &json!({"effects": {"enableCoverage": true}}))?);
+        audits.push(audit()?);
         queries.push(seconds("query", &json!({ "query": QUESTION }))?);
     }
     let period = Duration::from_secs_f64(PERIOD_TIMES * audits[0]);
     // An edit starts an audit. The previous one ran beside the previews, which may have stretched its period beyond this window.
     rest.put("templates/unused", &json!({"id": "unused-*", "tags": {"kind": "unused"}}))?;
     let with = idle_percent(bench, &stage, period.max(bench.plan.write_slice))?;
+    if rest.ask(Method::GET, "/api/v1/coverage", None, None)?.1["limits"] == true {
+        bench.doing("audits beside the watches of other twins");
+        for (kind, max) in [("fridge", 8), ("freezer", -18)] {
+            let temperature = json!({"unit": "°C", "min": max - 8, "max": max, "watch": {"critical": 4}});
+            let template = json!({"id": format!("{{site}}-{kind}-*"), "properties": {"temperature": temperature}});
+            rest.put(&format!("templates/{kind}"), &template)?;
+        }
+        await_sweep()?;
+
+        let beside = (0..bench.plan.repeats).map(|_| audit()).collect::<anyhow::Result<_>>()?;
+        let figure = MeasuredFigure::new("U5", "one audit beside two watches of other twins", "s", beside);
+        bench.figures.push(figure.share_of("one without them", &audits));
+    }
+
     bench.figures.extend([
         MeasuredFigure::new("U5", format!("preview of an edit that blinds {twins} twins"), "s", previews)
             .share_of("a query", &queries)

@@ -219,7 +219,7 @@ pub fn coverage(
 
     let pending = pairs.iter_mut().filter_map(|pair| pair.lapse.as_mut());
     for lapse in pending.filter(|lapse| lapse.cause == LapseCause::Pending && definitions.has_limits) {
-        lapse.delay_ms = subject.pending_delay_ms();
+        lapse.delay_ms = Some(subject.pending_delay_ms().unwrap_or(UNHEARD_MS_MAX));
     }
     pairs
 }
@@ -272,9 +272,10 @@ impl Subject<'_> {
     fn is_removed(&self, pairs: &[CoveragePair]) -> bool {
         self.definitions.has_limits
             && pairs.iter().any(|pair| pair.lapse.is_some())
-            && self.twin.applied("isRemoved").is_some()
+            && matches!(self.twin.applied("removed"), Some(Scalar::Text(id)) if id == self.id.as_str())
             && (self.facts.unheard_ms().is_none()
-                || self.device_lapse(false, &[]).is_some_and(|lapse| lapse.cause <= LapseCause::Unserved))
+                || matches!(self.facts.link(), DeviceLink::Detached | DeviceLink::Abandoned)
+                    && self.device_lapse(false, &[]).is_some_and(|lapse| lapse.cause <= LapseCause::Unserved))
     }
 
     /// `None`: the rule does not apply.

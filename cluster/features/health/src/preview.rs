@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, Rule, SiteLookup, TwinFields};
+use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, LimitPair, Rule, SiteLookup, TwinFields};
 use twin_cluster::feature::{FeatureContext, Placement};
 use twin_cluster::rows::unreadable;
 use twin_cluster::run_blocking;
@@ -322,9 +322,13 @@ fn compare_limits(
     let mut effects = Vec::new();
 
     for old in before {
-        let Some(limit) = old.limit.as_ref().filter(|limit| !limit.guards.is_empty()) else { continue };
+        let Some(limit) = old.limit.as_ref().filter(|limit| limit.is_watched || !limit.guards.is_empty()) else {
+            continue;
+        };
         let new = after.iter().find(|new| new.is_same_limit(old));
         let is_kept = match new.and_then(|new| new.limit.as_ref()) {
+            // A watch that reaches nobody for now still holds the intent.
+            Some(new) if limit.guards.is_empty() => new.is_watched,
             // A cluster's first policy takes no route away.
             Some(_) if !had_routes && new.and_then(CoveragePair::cause) == Some(LapseCause::Unrouted) => true,
             Some(new) => !new.guards.is_empty(),
@@ -340,6 +344,12 @@ fn compare_limits(
             );
             effects.push((kind(old, None, true), reason));
         }
+
+        let drops_own = |new: &LimitPair| limit.has_own && !new.has_own && new.tag != limit.tag;
+        if let Some(tag) = limit.tag.as_ref().filter(|_| new.and_then(|new| new.limit.as_ref()).is_some_and(drops_own))
+        {
+            effects.push((kind(old, None, true), format!("its own limit in tags.{tag} would be ignored")));
+        }
     }
 
     for new in after.iter().filter(|new| new.limit.is_some()) {
@@ -351,6 +361,9 @@ fn compare_limits(
             effects.push((kind(new, new.cause(), false), lapse.reason.clone()));
         }
     }
+
+    // A twin counts once, even if both sides of its limit are affected.
+    effects.dedup_by(|(one, _), (other, _)| one == other);
     effects
 }
 

@@ -21,3 +21,6 @@ pub(crate) const UNKNOWN_IDS_MAX: usize = 256;
 
 /// Interval at which their alarm is updated.
 pub(crate) const UNKNOWN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Least time before a further such id tells people again, as for a lapse.
+pub(crate) const UNKNOWN_RENEW_AFTER: Duration = Duration::from_secs(15 * 60);

@@ -11,7 +11,7 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
 use crate::feature::Ingest;
-use crate::limits::{UNKNOWN_CHECK_INTERVAL, UNKNOWN_FOR, UNKNOWN_IDS_MAX};
+use crate::limits::{UNKNOWN_CHECK_INTERVAL, UNKNOWN_FOR, UNKNOWN_IDS_MAX, UNKNOWN_RENEW_AFTER};
 
 /// The times of the first and the latest message of each id. They are lost in a failover.
 #[derive(Debug, Default)]
@@ -35,6 +35,24 @@ impl UnknownDevices {
     /// The ids that have posted for long enough.
     fn due(&self) -> Vec<TwinId> {
         self.0.iter().filter(|(_, (first, last))| *first + UNKNOWN_FOR <= *last).map(|(id, _)| id.clone()).collect()
+    }
+}
+
+/// The alarm, while it may be open.
+#[derive(Debug)]
+struct Raised {
+    /// The earliest time of its end.
+    until: Duration,
+    /// The ids of which people were last told, and when.
+    told: Option<(Vec<TwinId>, Duration)>,
+}
+
+impl Raised {
+    /// Should a new alarm supersede the open one, which somebody may have acknowledged?
+    fn renews(&self, due: &[TwinId], now: Duration) -> bool {
+        self.told
+            .as_ref()
+            .is_some_and(|(ids, at)| *at + UNKNOWN_RENEW_AFTER <= now && due.iter().any(|id| !ids.contains(id)))
     }
 }
 
@@ -64,23 +82,23 @@ impl Ingest {
         *self.state.unknown.lock() = UnknownDevices::default();
 
         // An earlier leader may have opened the alarm.
-        let mut open_until = Some(self.sender_time() + UNKNOWN_FOR);
+        let mut raised = Some(Raised { until: self.sender_time() + UNKNOWN_FOR, told: None });
         while self.cell.pause(UNKNOWN_CHECK_INTERVAL / speedup).await {
-            if let Err(refusal) = self.update_alarm(&mut open_until).await {
+            if let Err(refusal) = self.update_alarm(&mut raised).await {
                 tracing::debug!(%refusal, "failed to follow the devices without a twin; retrying");
             }
         }
     }
 
-    /// `open_until` is set while the alarm may be open: the earliest time of its end.
-    async fn update_alarm(&self, open_until: &mut Option<Duration>) -> Result<(), Refusal> {
+    async fn update_alarm(&self, raised: &mut Option<Raised>) -> Result<(), Refusal> {
         let now = self.sender_time();
         let (due, is_quiet) = {
             let mut unknown = self.state.unknown.lock();
             unknown.forget_silent(now);
             (unknown.due(), unknown.0.is_empty())
         };
-        let ends = is_quiet && open_until.is_some_and(|until| until <= now);
+        let ends = is_quiet && raised.as_ref().is_some_and(|raised| raised.until <= now);
+        let renews = raised.as_ref().is_some_and(|raised| raised.renews(&due, now));
         if due.is_empty() && !ends {
             return Ok(());
         }
@@ -90,14 +108,15 @@ impl Ingest {
         let (definitions, _) = automation.definitions_in_use()?;
         let write = |rows: &mut AlarmRows<'_, '_>| match (rows.is_open(&site), ends) {
             (true, true) => rows.end_lapse(&site, UNKNOWN_DEVICES_ALARM, Ending::Deselected),
-            (true, false) => rows.raise_lapse(&site, alarm(&due, &definitions, self.cell.clock().wall()), false),
+            (true, false) => rows.raise_lapse(&site, alarm(&due, &definitions, self.cell.clock().wall()), renews),
             (false, _) => {}
         };
         if definitions.has_limits {
             automation.write_alarm_rows(write).await?;
         }
 
-        *open_until = (!ends).then_some(now);
+        let told = raised.take().and_then(|raised| raised.told).filter(|_| !renews).or(Some((due, now)));
+        *raised = (!ends).then_some(Raised { until: now, told });
         Ok(())
     }
 }

@@ -166,7 +166,9 @@ impl Notification {
 
         self.admit_test(site)?;
         let sender = one_line(&sender, TITLE_CHARS_MAX);
-        let values = [("device", device.as_str()), ("site", site.as_str()), ("name", sender.as_str())];
+        let title = self.cell.sites().site_stale(site).map(|site| site.title).ok().filter(|title| !title.is_empty());
+        let title = one_line(title.as_deref().unwrap_or(site.as_str()), TITLE_CHARS_MAX);
+        let values = [("device", device.as_str()), ("site", title.as_str()), ("name", sender.as_str())];
         let message = Mail {
             to: String::new(),
             subject: language.say("Test: you would be told of alarms of {device} ({site})", &values),

@@ -49,10 +49,13 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
         fs::write(folder.join(name), text.replace(old, new)).unwrap();
     };
     (5020..=5022).for_each(|port| edit("sites.csv", &format!("tcp://127.0.0.1:{port},"), &format!("{bus},")));
-    let apply = |code| {
-        let mut command = chain.twinctl("config apply --yes");
+    let apply_with = |flags: &str| {
+        let mut command = chain.twinctl(format!("config apply --yes {flags}").trim_end());
         command.env("HEARTBEAT_URL", format!("http://{}/", monitor.addr));
-        let ran = command.arg(&folder).env("MAIL_URL", format!("smtp://{}", mailbox.addr)).output().unwrap();
+        command.arg(&folder).env("MAIL_URL", format!("smtp://{}", mailbox.addr)).output().unwrap()
+    };
+    let apply = |code| {
+        let ran = apply_with("");
         assert!(
             ran.status.code() == Some(code) && !String::from_utf8_lossy(&ran.stderr).contains("warning"),
             "{ran:?}"
@@ -127,4 +130,11 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     chain.until_shown("--json twin get store-4-fridge-1", r#""temperature":13.1"#);
     assert!(!chain.run("twin list --site store-2").contains("fridge"));
     assert_eq!(apply(0), "the cluster matches the folder\n");
+
+    // Once the loss of a row is confirmed, its twin is no lapse.
+    edit("devices.csv", "store-1,fridge-1,Dairy fridge,,cold,3,fridge,,,\n", "");
+    assert!(apply(1).contains("its box would stop polling it"));
+    assert!(apply_with("--discard coverage").status.success());
+    let pairs = || chain.run("coverage --all --site store-1");
+    wait_for("the fridge to leave coverage", pairs, |pairs| !pairs.contains("store-1-fridge-1"));
 }

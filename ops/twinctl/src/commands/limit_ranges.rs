@@ -21,8 +21,9 @@ fn warning(twin: &str, limit: &LimitTag, value: &Value) -> Option<String> {
         .as_ref()
         .filter(|range| !value.is_null() && !value.as_f64().is_some_and(|own| range.contains(&own)))?;
     let (low, high) = range.clone().into_inner();
+    let fault = if value.is_number() { "is outside" } else { "is not a number in" };
     Some(format!(
-        "tags.{} = {value} is outside the limitRange of {low} to {high} for {} of {twin}",
+        "tags.{} = {value} {fault} the limitRange of {low} to {high} for {} of {twin}",
         limit.tag, limit.property
     ))
 }

@@ -43,6 +43,13 @@ fn a_careless_edit_of_a_watch_changes_nothing() {
         ("devices.toml", "watch.critical = 4", "watch = true", "add --discard coverage"),
         ("devices.toml", "watch.critical", "watch.critcal", "critcal"),
         ("devices.toml", "-fridge-*", "-frigde-*", "add --discard coverage"),
+        ("devices.toml", "\"limit\"", "'limt'", "its own limit in tags.limit would be ignored"),
+        (
+            "people.toml",
+            r#"["critical", "major"]"#,
+            r#"["critical"]"#,
+            "3 twins would lose the guard of a limit in template fridge",
+        ),
         ("people.toml", r#"["critical", "major"]"#, r#"["critical"]"#, "unrouted"),
         ("devices.csv", "Dairy fridge,,cold,3,fridge,,", "Dairy fridge,,cold,3,fridge,-4,", "add --discard coverage"),
     ] {
@@ -105,6 +112,9 @@ fn alarm_test_names_each_step_and_doctor_a_missing_heartbeat() {
             "as fallback alarms office@chain.example"
         ]
     );
+
+    node.succeed("twin put store-1-frigde-2 --site store-1");
+    assert!(node.succeed("alarm test store-1-frigde-2").contains("no watch or alarm rule selects this twin"));
 
     assert!(!node.run("doctor").stdout.contains("has no heartbeat"));
     node.succeed("sink delete heartbeat");

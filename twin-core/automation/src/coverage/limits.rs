@@ -27,6 +27,10 @@ pub struct LimitPair {
     pub guards: Vec<(DefinitionName, Severity)>,
     /// The limit has a watch.
     pub is_watched: bool,
+    /// The tag that may hold the twin's own limit.
+    pub tag: Option<String>,
+    /// The twin has that tag.
+    pub has_own: bool,
     /// The present reading is beyond the limit.
     pub is_exceeded: bool,
     /// Weaknesses of the definitions that are no lapse.
@@ -79,6 +83,9 @@ impl Definitions {
         if !rules.iter().any(|rule| rule.could_guard(limit, side, twin)) {
             warnings
                 .push(format!("no rule opens an alarm just beyond the {} of {name}: add `watch = true`", side.name()));
+        }
+        if let Some(other) = limit.loosened_by(side) {
+            warnings.push(format!("template {other} comes first by name, and loosens the {} of {name}", side.name()));
         }
         if limit.max_age_ms().is_some() && self.confirming_series(limit, twin).is_none() {
             warnings.push(format!(
@@ -167,6 +174,8 @@ impl Subject<'_> {
                 side,
                 guards,
                 is_watched,
+                tag: limit.tag(side).map(str::to_owned),
+                has_own: limit.own(side, self.twin).is_some(),
                 is_exceeded: limit.excess(side, self.twin).is_some(),
                 warnings: self.definitions.warnings_about(limit, side, self.twin, rules),
             }),
@@ -190,6 +199,8 @@ impl Subject<'_> {
             side: Side::Max,
             guards: Vec::new(),
             is_watched: false,
+            tag: None,
+            has_own: false,
             is_exceeded: false,
             warnings: Vec::new(),
         };
@@ -281,12 +292,13 @@ impl Subject<'_> {
         let clock = self.facts.clock()?;
         let (value, bound) = limit.excess(side, self.twin)?;
 
-        let is_telling = |rule: &&Rule| {
-            self.facts.agenda().is_some_and(|agenda| {
-                agenda.has_open_alarm(&rule.name) || rule.is_prompt() && agenda.is_about_to_alarm(&rule.name)
-            })
+        // Another value, such as a door's, could restart a rule's `for` for ever.
+        let is_bound_to_alarm = |rule: &&Rule| {
+            rule.reads().all(|(kind, path)| kind != SectionKind::Reported || *path == limit.property.path)
+                && self.facts.agenda().is_some_and(|agenda| agenda.is_about_to_alarm(&rule.name))
         };
-        if readers.iter().any(is_telling) {
+        let has_alarm = |rule: &&Rule| self.facts.agenda().is_some_and(|agenda| agenda.has_open_alarm(&rule.name));
+        if readers.iter().any(has_alarm) || guards.iter().any(is_bound_to_alarm) {
             return None;
         }
 

@@ -6,6 +6,7 @@ use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_core::view::Scalar;
 
 use super::{DefinitionKind, LimitedProperty, StoredDefinition};
 use crate::block::BlockLayout;
@@ -77,6 +78,11 @@ impl Series {
 
     pub(super) const fn selects_all(&self) -> bool {
         !self.is_watched_only && !self.selector.is_some()
+    }
+
+    /// A probe's error code must not stand in the record as a temperature.
+    pub(crate) fn is_plausible(&self, value: Scalar<'_>, twin: TwinFields<'_>) -> bool {
+        self.watched.as_ref().and_then(|property| property.of(twin)).is_none_or(|limit| limit.is_plausible(value, twin))
     }
 
     fn is_watching(&self, twin: TwinFields<'_>) -> bool {

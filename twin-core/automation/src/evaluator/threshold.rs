@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
 
@@ -20,8 +19,8 @@ pub(crate) enum RuleCondition {
 #[derive(Clone, Debug)]
 pub(crate) struct Threshold {
     pub(crate) property: Arc<LimitedProperty>,
-    /// The template of the watch.
-    pub(crate) template: DefinitionName,
+    /// The position of the watch's template among those of the property.
+    pub(crate) template: usize,
     pub(crate) side: Side,
     /// The distance beyond the limit.
     pub(crate) margin: f64,
@@ -32,8 +31,7 @@ pub(crate) struct Threshold {
 impl Threshold {
     /// The twin's limit, if its watch is this template's, and it has this side.
     pub(crate) fn limit(&self, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
-        let limit = self.property.of(twin)?;
-        (limit.watch().is_some() && *limit.template() == self.template && limit.has(self.side)).then_some(limit)
+        self.property.watched_by(self.template, twin).filter(|limit| limit.has(self.side))
     }
 
     fn value(&self, limit: TwinLimit<'_>, twin: TwinFields<'_>) -> Option<f64> {

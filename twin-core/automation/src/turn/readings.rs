@@ -67,6 +67,7 @@ impl<'t> Turn<'t, '_> {
         let is_of_former_tenure = self.pass_to_former_tenure(report);
         for series in selection.series.iter().map(|at| &definitions.series[*at]) {
             let value = self.reported(report, &series.path).filter(|_| !is_of_former_tenure || series.blocks.is_none());
+            let value = value.filter(|value| series.is_plausible(*value, TwinFields::Live(self.hooked.twin())));
             let point = value.and_then(|value| Point::of(value, measured_at, series.step_ms, self.is_approximate));
             let Some(point @ Point { start_s, .. }) = point else { continue };
             if report.past.is_none() && self.agenda.unconfirmed.contains(&series.number) {
@@ -123,7 +124,11 @@ impl<'t> Turn<'t, '_> {
         let selected = self.selection.series.iter().map(|at| &definitions.series[*at]);
         let is_valid = |series: &&Series| !stored.declared.unknown.iter().any(|value| value.path.covers(&series.path));
         let kept = selected.filter(|series| series.blocks.is_some()).filter(is_valid);
-        kept.filter_map(|series| Some((series, number(twin.scalar(SectionKind::Reported, &series.path)?)?))).collect()
+        let value = |series: &Series| {
+            twin.scalar(SectionKind::Reported, &series.path)
+                .filter(|value| series.is_plausible(*value, TwinFields::Live(twin)))
+        };
+        kept.filter_map(|series| Some((series, number(value(series)?)?))).collect()
     }
 
     fn add_point(&mut self, number: u64, point: Point) {

@@ -171,6 +171,23 @@ fn a_warm_fridge_is_outside_unless_a_rule_has_opened_or_is_about_to() {
 }
 
 #[test]
+fn a_delay_that_a_door_can_restart_does_not_put_off_the_backstop() {
+    let mut case = guarded("> 8 AND properties.reported.door = false", r#", "for": "30m""#);
+    case.fridge.report_aged(r#"{"temperature": 20, "door": false}"#, 0);
+    assert_eq!(case.maximum(), "outside");
+    case.fridge.wait(1800);
+    assert_eq!(case.maximum(), "watched");
+}
+
+#[test]
+fn a_template_that_loosens_the_limit_of_anothers_watch_is_named() {
+    let mut case = watched("");
+    case.fridge.define(DefinitionKind::Template, "all", r#"{"properties": {"temperature": {"max": 30}}}"#);
+    let warnings = case.pairs().into_iter().find_map(|pair| pair.limit).unwrap().warnings;
+    assert_eq!(warnings, ["template all comes first by name, and loosens the maximum of temperature"]);
+}
+
+#[test]
 fn outside_never_alarms_for_an_unguarded_minimum_or_outside_the_guards_hours() {
     let mut frosty = guarded("> 8", "");
     frosty.fridge.describe(&format!(r#"{COLD}, "min": 0"#));
@@ -215,8 +232,13 @@ fn a_listed_device_whose_name_fits_no_template_is_unguarded() {
 fn a_removed_row_is_no_lapse_until_its_device_is_heard_again() {
     let mut case = Case { link: DeviceLink::Abandoned, ..watched("") };
     assert_eq!(case.maximum(), "unserved");
-    case.fridge.retag(r#"{"lastApplied": {"isRemoved": true}}"#);
+    case.fridge.retag(r#"{"lastApplied": {"removed": "fridge-2"}}"#);
+    assert_eq!(case.maximum(), "unserved", "a replacement inherits the tag");
+    case.fridge.retag(r#"{"lastApplied": {"removed": "fridge-3"}}"#);
     assert_eq!(case.pairs(), []);
+
+    case.link = DeviceLink::Offline;
+    assert_eq!(case.maximum(), "offline");
 
     case.link = DeviceLink::Served;
     case.fridge.report(-127);

@@ -120,6 +120,7 @@ fn a_watch_stores_a_series_that_outlives_a_prune_and_goes_only_after_the_watch()
     let mut fridge = Fridge::with_limit(FRIDGE);
     let number = fridge.set.get(DefinitionKind::Series, &name("temperature")).unwrap().number;
     fridge.report(4);
+    fridge.report(-127);
     assert_eq!(fridge.series(number), [(0, 4.0, 4.0)]);
     assert!(fridge.set.check_removal(DefinitionKind::Series, &name("temperature")).is_err());
 
@@ -160,6 +161,7 @@ fn a_watch_that_could_not_work_is_refused_and_changes_nothing() {
         ("t", r#""max": 8, "watch": {"critical": 4, "valid": [-10, 12]}"#, "must reach beyond"),
         ("t", r#""max": 8, "watch": {"delay": "5m"}"#, "delay"),
         ("t", r#""max": 8, "maxAge": "never""#, "maxAge"),
+        ("t", r#""max": 18, "maxTag": "limit", "limitRange": [-25, -12], "watch": true"#, "looser than limitRange"),
         ("taken", r#""max": 8, "watch": true"#, "would both be named"),
         ("a b", r#""max": 8, "watch": true"#, "a b"),
     ] {

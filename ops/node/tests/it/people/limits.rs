@@ -148,9 +148,20 @@ async fn rest_refuses_to_lose_a_watch_or_its_series_unasked() {
     for edit in [template(Value::Null), template(false.into()), mistyped] {
         assert_eq!(admin.put("templates/fridge", edit).problem(409), "loses-coverage");
     }
+    let for_all = json!({"properties": {"temperature": {"watch": false}}});
+    assert_eq!(admin.put("templates/all", for_all).problem(409), "loses-coverage");
     assert_eq!(admin.delete("templates/fridge").problem(409), "loses-coverage");
     assert!(admin.delete("series/temperature").text().contains("remove the watch first"));
     admin.delete("templates/fridge?discard=readings").expect(400);
+
+    // Also while the watch reaches nobody, and its series would stay.
+    admin.delete("policies/all").expect(204);
+    put(
+        admin,
+        "series/temperature",
+        &json!({"path": "properties.reported.temperature", "keep": "400d", "decimals": 1}),
+    );
+    assert_eq!(admin.put("templates/fridge", template(false.into())).problem(409), "loses-coverage");
 
     admin.put("templates/fridge", template(json!({"for": "10m", "critical": 4}))).expect(200);
     admin.delete("templates/fridge?discard=coverage").expect(204);
@@ -247,6 +258,15 @@ async fn a_probe_that_posts_under_an_unknown_id_for_two_hours_is_told_to_the_off
     let mail = until(|| chain.mailbox.take(), |mails| !mails.is_empty()).remove(0);
     assert!(mail.to.starts_with("office") && mail.text.contains("Devices: 1 (fridge-01)"), "{mail:?}");
 
+    chain.admin.post("sites/default/alarms/unknown-devices/acknowledge", json!({})).expect(200);
+    for _ in 0..3 {
+        for id in ["fridge-1", "fridge-01", "fridge-02"] {
+            chain.post(json!({"id": id, "t": 4}));
+        }
+        chain.clock.0.advance(61 * MINUTE);
+    }
+    until(|| chain.mailbox.take(), |mails| mails.iter().any(|mail| mail.text.contains("2 (fridge-01, fridge-02)")));
+
     chain.clock.0.advance(61 * MINUTE);
     until(|| open_alarms(&chain.admin), Vec::is_empty);
     chain.world.node.shutdown().await;
@@ -302,5 +322,23 @@ async fn an_outage_is_muted_only_while_all_its_devices_are() {
 
     admin.delete("twins/fridge-b/mute").expect(204);
     assert!(mails(&mailbox)[0].starts_with("store@chain.example Major"));
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_failed_template_skips_the_manager_and_a_box_fault_waits_five_minutes() {
+    let Chain { world, admin, clock, mailbox, .. } = Chain::watched().await;
+    let store = Store::open_in(world);
+    put(&admin, "templates/oven", &json!({"id": "oven-*", "tags": {"kind": "oven"}, "desired": {"heat": 1}}));
+    put(&admin, "filters/oven", &json!({"where": "tags.kind = 'oven'", "desired": {"required": ["mode"]}}));
+    report(&store.gateway, "oven-1", 180.0).await;
+    assert_eq!(mails(&mailbox), ["office@chain.example Major: oven-1 could not be set up (store)"]);
+
+    let self_test = json!({"selfTest": {"ok": false, "boxFailures": ["disk: full"]}});
+    store.gateway.report(&"g1@store".parse().unwrap(), &self_test).await.unwrap().acked().await.unwrap();
+    pass(&clock, 4);
+    assert_eq!(open_alarms(&admin), ["template-failed"]);
+    pass(&clock, 1);
+    assert_eq!(mails(&mailbox), ["store@chain.example Major: A box in the store has a fault (store)"]);
     store.world.node.shutdown().await;
 }

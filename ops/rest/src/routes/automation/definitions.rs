@@ -56,7 +56,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
             description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing. \
-                           An edit or deletion of a template with a watch needs the query `discard=coverage` if twins would go unwatched.",
+                           An edit or deletion of a template with a watched property needs the query `discard=coverage` if twins would go unwatched.",
             request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
@@ -294,7 +294,7 @@ pub(super) async fn store(
     })
 }
 
-/// Refuses the edit or deletion of a template with a watch if twins would go unwatched, since nothing else holds that intent.
+/// Refuses the edit or deletion of a template with a watched property if twins would go unwatched, since nothing else holds that intent.
 async fn check_loss(
     request: &HttpRequest,
     rest: &RestState,
@@ -312,13 +312,20 @@ async fn check_loss(
         None => {}
     }
 
-    let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
-    if !draft.get(kind, name).is_some_and(|stored| stored.has_watch() && Some(&stored.body) != body) {
+    let stored = rest.cluster.automation().of_all_sites()?.definitions().await?;
+    let old = stored.get(kind, name);
+    if old.map(|old| &old.body) == body || !stored.all.iter().any(StoredDefinition::has_watch) {
         return Ok(());
     }
+
+    let mut draft = stored.clone();
     match body {
         Some(body) => drop(Box::pin(store(rest, (kind, name), body.clone(), Some(&mut draft))).await?),
         None => drop(draft.remove(kind, name)),
+    }
+    let mut versions = old.into_iter().chain(draft.get(kind, name));
+    if !versions.any(|own| stored.all.iter().any(|other| own.bears_on_watch_of(other))) {
+        return Ok(());
     }
 
     let draft = CoverageDraft { definitions: draft, ..CoverageDraft::default() };

@@ -1,6 +1,7 @@
 //! `twinctl alarm test`.
 
 use twin_api::automation::{AlarmTest, RouteStep};
+use twin_automation::{OFFLINE_ALARM, SENSOR_ALARM};
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Method, Request};
 
@@ -40,6 +41,9 @@ fn show(test: &AlarmTest) -> Result<(), CommandError> {
     }
     output::text(&table.render())?;
 
+    if test.alarms.iter().all(|alarm| [SENSOR_ALARM, OFFLINE_ALARM].contains(&alarm.name.as_str())) {
+        output::line("no watch or alarm rule selects this twin, so none of its values would open an alarm")?;
+    }
     if let Some(mute) = &test.mute {
         let reason = if mute.reason.is_empty() { "the site is closed" } else { &mute.reason };
         output::line(&printable(&format!("muted until {}, so nobody is told before then: {reason}", mute.until)))?;

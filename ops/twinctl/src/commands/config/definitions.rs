@@ -17,10 +17,12 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
 }
 
 /// The path for the edit or deletion of a `stored` definition. The plan as a whole has been checked for a loss of coverage.
-fn edit_path(kind: Kind, name: &str, stored: &Value) -> Result<ApiPath, CommandError> {
+///
+/// A node of an earlier release refuses the parameter, and has no watches.
+fn edit_path(kind: Kind, name: &str, stored: &Value, has_watches: bool) -> Result<ApiPath, CommandError> {
     let mut descriptions = stored["properties"].as_object().into_iter().flat_map(|all| all.values());
-    let has_watch = descriptions.any(|description| description.get("watch").is_some());
-    Ok(path(kind, name)?.query_if("discard", has_watch.then_some("coverage")))
+    let is_checked = has_watches || descriptions.any(|description| description.get("watch").is_some());
+    Ok(path(kind, name)?.query_if("discard", (kind.0 == "template" && is_checked).then_some("coverage")))
 }
 
 /// Adds the steps that create and change definitions to a plan. Returns each definition with its item for a test of the whole folder.
@@ -57,7 +59,7 @@ pub(super) fn puts<'a>(
             plan.kept.extend(kept.map(|member| {
                 format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
             }));
-            plan.steps.extend(put(definition, tested, folder.converge.is_some())?);
+            plan.steps.extend(put(definition, tested, folder.converge.is_some(), !plan.watch_series.is_empty())?);
         }
     }
     Ok(items)
@@ -77,7 +79,12 @@ fn short_keep(series: &Value) -> Option<String> {
     ))
 }
 
-fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Result<Option<Step>, CommandError> {
+fn put(
+    definition: &FolderDefinition,
+    tested: TestedItem,
+    converges: bool,
+    has_watches: bool,
+) -> Result<Option<Step>, CommandError> {
     let TestedItem { mut before, mut after, changes_secrets, .. } = tested;
     for body in [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut) {
         body.remove("previous");
@@ -101,7 +108,8 @@ fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Re
         details,
         discards: discarded_by_edit(definition.kind, &before, &after),
         request: Some(
-            Request::new(Method::PUT, edit_path(definition.kind, &definition.name, &before)?).json(&definition.body),
+            Request::new(Method::PUT, edit_path(definition.kind, &definition.name, &before, has_watches)?)
+                .json(&definition.body),
         ),
     }))
 }
@@ -148,7 +156,7 @@ pub(super) fn deletions(
                     "sink" => Some(Discard::Queues),
                     _ => None,
                 },
-                request: Some(Request::new(Method::DELETE, edit_path(kind, name, item)?)),
+                request: Some(Request::new(Method::DELETE, edit_path(kind, name, item, !watch_series.is_empty())?)),
             });
         }
     }

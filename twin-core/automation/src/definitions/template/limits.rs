@@ -48,6 +48,10 @@ impl Side {
         if margin == 0.0 { limit } else { (widened * 1e9).round() / 1e9 }
     }
 
+    fn is_looser(self, limit: f64, range: &RangeInclusive<f64>) -> bool {
+        self.is_beyond(limit, if self == Self::Max { *range.end() } else { *range.start() })
+    }
+
     pub(crate) fn is_beyond(self, value: f64, limit: f64) -> bool {
         if self == Self::Max { value > limit } else { value < limit }
     }
@@ -94,6 +98,14 @@ impl StatedLimits {
             description.duration_ms("maxAge", MAX_AGES_MS)?.map(MaxAge::Ms)
         };
 
+        let watch = Watch::parse(description, fixed)?;
+        for tag in tags.iter().filter(|_| watch.is_some()) {
+            let (side, member) = if tag.is_max { (Side::Max, "max") } else { (Side::Min, "min") };
+            if fixed[side as usize].zip(tag.range.as_ref()).is_some_and(|(limit, range)| side.is_looser(limit, range)) {
+                return Err(description.invalid(member, format!("{member} is looser than limitRange allows")));
+            }
+        }
+
         Ok(Self {
             fixed,
             tags: tags.iter().map(|tag| (Path::root().child(&tag.tag), tag.clone())).collect(),
@@ -103,7 +115,7 @@ impl StatedLimits {
             has_absolute: description.get("absolute").is_some(),
             max_age,
             states_watch: description.get("watch").is_some(),
-            watch: Watch::parse(description, fixed)?,
+            watch,
         })
     }
 
@@ -207,6 +219,18 @@ impl LimitedProperty {
         (0..self.declarations.len()).filter(binds).map(|at| &self.declarations[at].template)
     }
 
+    /// The position of a template among those that describe the property.
+    pub(super) fn position(&self, template: &DefinitionName) -> usize {
+        self.declarations.partition_point(|declaration| declaration.template < *template)
+    }
+
+    /// The limits of a twin, if its watch is that of the template at this position.
+    pub(crate) fn watched_by(&self, at: usize, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
+        // Checked first, so that a twin pays for merging only with the rules of its own templates.
+        let own = self.declarations.get(at).filter(|own| own.selects(twin))?;
+        self.of(twin).filter(|limit| limit.deciding().is_some_and(|deciding| std::ptr::eq(deciding, own)))
+    }
+
     /// The limits of a twin; `None`: none of its templates describes the property.
     pub(crate) fn of(&self, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
         let selecting = self.declarations.iter().enumerate().filter(|(_, declaration)| declaration.selects(twin));
@@ -280,6 +304,11 @@ impl<'a> TwinLimit<'a> {
         self.declarations().any(|declaration| declaration.stated.has(side))
     }
 
+    /// The tag that the templates name for a twin's own limit.
+    pub(crate) fn tag(self, side: Side) -> Option<&'a str> {
+        self.first(|stated| stated.tag(side)).map(|(_, tag)| tag.tag.as_str())
+    }
+
     /// The name and the value of the twin's own limit, whatever its type.
     pub(crate) fn own<'t>(self, side: Side, twin: TwinFields<'t>) -> Option<(&'a str, Scalar<'t>)> {
         let (path, tag) = self.first(|stated| stated.tag(side))?;
@@ -292,6 +321,14 @@ impl<'a> TwinLimit<'a> {
         own.or_else(|| self.first(|stated| stated.fixed[side as usize]))
     }
 
+    /// The template whose looser limit hides the one beside the watch.
+    pub(crate) fn loosened_by(self, side: Side) -> Option<&'a DefinitionName> {
+        let fixed = |one: &Declaration| one.stated.fixed[side as usize];
+        let meant = fixed(self.deciding().filter(|_| self.watch().is_some())?)?;
+        let first = self.declarations().find(|one| fixed(one).is_some())?;
+        side.is_beyond(fixed(first)?, meant).then_some(&first.template)
+    }
+
     /// The reason why the twin's own limit cannot be trusted.
     pub(crate) fn tag_fault(self, side: Side, twin: TwinFields<'_>) -> Option<String> {
         let (_, LimitTag { tag, range, .. }) = self.first(|stated| stated.tag(side))?;
@@ -300,9 +337,8 @@ impl<'a> TwinLimit<'a> {
         };
         let Some(own) = number(own) else { return Some(format!("tags.{tag} is not a number")) };
 
-        let (low, high) = range.clone()?.into_inner();
-        (side.is_beyond(own, if side == Side::Max { high } else { low }))
-            .then(|| format!("tags.{tag} is {own}, which is outside its limitRange of {low} to {high}"))
+        let (low, high) = range.clone().filter(|range| side.is_looser(own, range))?.into_inner();
+        Some(format!("tags.{tag} is {own}, which is outside its limitRange of {low} to {high}"))
     }
 
     /// One displayed decimal.
@@ -328,6 +364,11 @@ impl<'a> TwinLimit<'a> {
         let watch = self.watch()?;
         let outermost = |side: Side| Some(side.widen(self.bound(side, twin)?, watch.critical.unwrap_or(0.0)));
         watch.valid.clone().or_else(|| Some(self.scale()?.plausible(outermost(Side::Min), outermost(Side::Max))))
+    }
+
+    /// Is a value anything but a number outside the watch's range?
+    pub(crate) fn is_plausible(self, value: Scalar<'_>, twin: TwinFields<'_>) -> bool {
+        number(value).zip(self.valid(twin)).is_none_or(|(value, valid)| valid.contains(&value))
     }
 
     /// The twin's present reading.

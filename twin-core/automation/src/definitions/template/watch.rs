@@ -9,7 +9,7 @@ use std::sync::Arc;
 use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::refusal::Refusal;
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 use twin_words::Language;
 
 use super::limits::{LimitedProperty, Side, StatedLimits};
@@ -123,7 +123,7 @@ impl Source<'_> {
 
         let threshold = |margin, is_within| {
             let property = self.property.clone();
-            let template = self.template.name.clone();
+            let template = property.position(&self.template.name);
             Box::new(RuleCondition::Threshold(Threshold { property, template, side: level.side, margin, is_within }))
         };
         let (trigger, severity) = match self.watch.critical.filter(|_| level.is_far) {
@@ -224,16 +224,27 @@ impl Definitions {
     }
 }
 
+fn is_watched(description: &Members) -> bool {
+    description.get("watch").is_some_and(|watch| *watch != Value::Bool(false))
+}
+
 impl StoredDefinition {
-    fn descriptions(&self) -> impl Iterator<Item = &twin_core::value::Members> {
+    fn descriptions(&self) -> impl Iterator<Item = (&str, &Members)> {
         let body = self.body.as_object().filter(|_| self.kind == DefinitionKind::Template);
         let properties = body.and_then(|body| body.get("properties")?.as_object());
-        properties.into_iter().flatten().filter_map(|(_, description)| description.as_object())
+        properties.into_iter().flatten().filter_map(|(name, description)| Some((&**name, description.as_object()?)))
     }
 
     /// Is this a template with a watch?
     pub fn has_watch(&self) -> bool {
-        self.descriptions().any(|members| members.get("watch").is_some_and(|watch| *watch != Value::Bool(false)))
+        self.descriptions().any(|(_, members)| is_watched(members))
+    }
+
+    /// Does this template describe a property that the other one watches?
+    pub fn bears_on_watch_of(&self, other: &Self) -> bool {
+        other
+            .descriptions()
+            .any(|(name, members)| is_watched(members) && self.descriptions().any(|(own, _)| own == name))
     }
 
     /// Does the definition have a member of the cluster feature `limits`?
@@ -241,7 +252,7 @@ impl StoredDefinition {
         let has_schedule = |step: &Value| step.as_object().is_some_and(|step| step.contains_key("during"));
         let steps = self.body.as_object().and_then(|body| body.get("steps"));
 
-        self.descriptions().any(|members| members.contains_key("watch") || members.contains_key("maxAge"))
+        self.descriptions().any(|(_, members)| members.contains_key("watch") || members.contains_key("maxAge"))
             || matches!(steps, Some(Value::Array(steps)) if steps.iter().any(has_schedule))
             || self.has_member("pages")
             || self.has_member("watchedOnly")

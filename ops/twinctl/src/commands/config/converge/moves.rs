@@ -190,7 +190,9 @@ impl<'a> Survey<'a> {
                 &twin.id,
                 "no longer in the folder; --prune --discard devices deletes it",
             );
-            start.applied.is_removed = start.applied.is_removed.or(self.is_polled(twin).then_some(true));
+            if self.is_polled(twin) {
+                start.applied.removed = Some(twin.id.clone());
+            }
         }
         self.compare(twin, start, None);
     }

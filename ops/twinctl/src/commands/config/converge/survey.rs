@@ -145,7 +145,7 @@ impl<'a> Survey<'a> {
         } else if let Some(row) = row {
             self.listed.entry(row.site.clone()).or_default().insert(&row.id, twin.id.clone());
             start.applied.row = Some(row.id.clone());
-            start.applied.is_removed = None;
+            start.applied.removed = None;
         }
         if twin.etag.is_none() {
             self.describe_creation(twin, &initial, &start, place);

@@ -46,8 +46,8 @@ pub(super) struct Applied {
     /// Set on the former twin before a move.
     pub(super) moved_to: Option<TwinId>,
     pub(super) offset: Option<Members>,
-    /// The row is gone, and its box no longer polls the device. Coverage leaves such a twin out while nothing serves it.
-    pub(super) is_removed: Option<bool>,
+    /// The twin's own id, once its row is gone and its box no longer polls it. Coverage leaves it out while nothing serves it, but not its replacement.
+    pub(super) removed: Option<TwinId>,
 }
 
 /// A twin's tags and converging desired properties.
