@@ -27,6 +27,7 @@ pub(crate) struct Kernel {
     pub(crate) now: u64,
     pub(crate) steps: u64,
     steps_when_idle: u64,
+    time_limit: u64,
     /// How often the running thread has read a clock in this turn.
     pub(crate) clock_reads: u32,
     /// The thread that has the turn.
@@ -51,6 +52,11 @@ pub fn is_simulated() -> bool {
 /// Returns the exact time since the simulation's start, which no host's faults change.
 pub fn now() -> Duration {
     Duration::from_nanos(with(|kernel| kernel.now))
+}
+
+/// Lets the simulation last for this long, in place of an hour.
+pub fn set_time_limit(limit: Duration) {
+    with(|kernel| kernel.time_limit = limit.as_secs() * SECOND);
 }
 
 /// Returns the simulation's seed.
@@ -86,6 +92,7 @@ impl Kernel {
             now: 0,
             steps: 0,
             steps_when_idle: 0,
+            time_limit: DURATION_MAX,
             clock_reads: 0,
             running: 0,
             ended: None,
@@ -146,8 +153,8 @@ impl Kernel {
             if self.scheduler.wake(Wait::Idle, 1) == 0 {
                 self.now = match self.scheduler.next_deadline().min(self.network.next_event()) {
                     NEVER => fail("deadlock: every thread waits without a timeout"),
-                    next if next > DURATION_MAX => {
-                        fail(&format!("no end after {} simulated seconds", DURATION_MAX / SECOND))
+                    next if next > self.time_limit => {
+                        fail(&format!("no end after {} simulated seconds", self.time_limit / SECOND))
                     }
                     next => next,
                 };

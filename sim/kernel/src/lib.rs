@@ -31,7 +31,7 @@ mod turn;
 pub use boot::enter;
 pub use disk::{Disk, DiskState};
 pub use host::Host;
-pub use kernel::{is_simulated, now, seed};
+pub use kernel::{is_simulated, now, seed, set_time_limit};
 pub use launch::{Launch, Outcome, can_replay};
 pub use network::Link;
 pub use process::Process;

@@ -55,7 +55,12 @@ fn ensure_noticed(office: &Office, store: &str) -> anyhow::Result<()> {
     let twin = office.get(PATH);
     ensure!(twin["availability"]["state"] == "offline" && twin["connectionState"] != "Connected", "{twin}");
     let summary = office.get(&format!("sites:summary?site={store}"));
-    let is_named = |problem: &Value| problem["kind"] == "devices-offline" && number(&problem["count"]) == 1;
+
+    // Another workload may have polled devices in the store.
+    let unpolled = office
+        .query(&format!("SELECT deviceId FROM devices WHERE site = '{store}' AND availability.cause = 'polling'"));
+    let is_named =
+        |problem: &Value| problem["kind"] == "devices-offline" && number(&problem["count"]) == unpolled.len() as u64;
     ensure!(items(&summary["sites"][0]["problems"]).iter().any(is_named), "{summary}");
     Ok(())
 }

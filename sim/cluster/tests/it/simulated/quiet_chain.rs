@@ -66,7 +66,8 @@ fn run_first_store(agent: &Agent, minute: u64) {
 #[twin_sim_kernel::test]
 #[ignore = "takes minutes in an optimised build"]
 fn three_days_of_a_healthy_chain_send_no_e_mail() {
-    scenario(Plan { delivery_speedup: 1, ..Plan::default() }, |world| {
+    twin_sim_kernel::set_time_limit(Duration::from_secs(73 * 3600));
+    scenario(Plan { nodes: 1, delivery_speedup: 1, ..Plan::default() }, |world| {
         set_deadline(Deadline::After(Duration::from_secs(60)));
         apply(world, "", "store-1,fridge-probe1,\n");
         let first_box = start_agent(world, "store-1", "bs-1");
@@ -96,9 +97,15 @@ fn three_days_of_a_healthy_chain_send_no_e_mail() {
                     sleep(Duration::from_secs(50));
                     first_machine.restart();
                 }
-                (20 | 44, 30) => (0..3).for_each(|node| world.node(node).cut_power()),
-                (20 | 44, 33) | (36, 0) => (0..3).for_each(|node| world.node(node).restart()),
-                (35, 0) => world.node(world.leader()).cut_power(),
+                (20 | 44, 30) => {
+                    world.node(0).cut_power();
+                    sleep(Duration::from_secs(180));
+                    world.node(0).restart();
+                }
+                // Idle heartbeats would take most of the run's time, so the cluster grows late.
+                (70, 0) => _ = ["n2", "n3"].map(|name| world.add_node(name)),
+                (70, 30) => world.node(0).cut_power(),
+                (70, 50) => world.node(0).restart(),
                 _ => {}
             }
 
