@@ -58,7 +58,7 @@ fn ensure_noticed(office: &Office, store: &str) -> anyhow::Result<()> {
 
     // Another workload may have polled devices in the store.
     let unpolled = office
-        .query(&format!("SELECT deviceId FROM devices WHERE site = '{store}' AND availability.cause = 'polling'"));
+        .query(&format!("SELECT deviceId FROM devices WHERE site = '{store}' AND availability.cause = 'Polling'"));
     let is_named =
         |problem: &Value| problem["kind"] == "devices-offline" && number(&problem["count"]) == unpolled.len() as u64;
     ensure!(items(&summary["sites"][0]["problems"]).iter().any(is_named), "{summary}");
