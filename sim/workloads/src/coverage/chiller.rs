@@ -14,6 +14,8 @@ use crate::office::Office;
 pub(super) const COLD: f64 = 4.0;
 /// Outlasts three readings.
 const LEASE_SECONDS: u64 = 12;
+/// After a gap, a node trusts a lease only once the box has been connected for five minutes, which the simulation does not shorten.
+const REPEAT_EVERY_POLLS: u32 = 8;
 
 /// The state of a chiller's probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub enum Probe {
 pub(super) enum Way {
     /// Each reading goes to an agent's local API.
     Reported(Agent),
-    /// A driver renews a lease, and reports only changes.
+    /// A driver renews a lease, and reports changes, and seldom an unchanged value.
     Polled(Agent),
     Mqtt(Box<Mutex<Publisher>>),
     /// Messages go to a template.
@@ -55,6 +57,7 @@ pub(super) struct Chiller {
     pub(super) probe: Mutex<Probe>,
     /// The last cold message that was posted, or the last values that were polled.
     remembered: Mutex<Value>,
+    polls: AtomicU32,
 }
 
 impl Chiller {
@@ -67,6 +70,7 @@ impl Chiller {
             celsius: COLD.into(),
             probe: Probe::Working.into(),
             remembered: Mutex::default(),
+            polls: 0.into(),
         }
     }
 
@@ -118,7 +122,7 @@ impl Chiller {
     fn poll(&self, agent: &Agent, id: &str, values: Value) -> anyhow::Result<()> {
         let is_new = serve(agent, id)?;
         let last = std::mem::take(&mut *self.remembered.lock());
-        if is_new || last != values {
+        if is_new || last != values || self.polls.fetch_add(1, Relaxed).is_multiple_of(REPEAT_EVERY_POLLS) {
             agent.report(id, &values)?;
         }
 
