@@ -64,7 +64,7 @@ fn run_first_store(agent: &Agent, minute: u64) {
 }
 
 #[twin_sim_kernel::test]
-#[ignore = "takes minutes in an optimised build"]
+#[ignore = "takes ten minutes in an optimised build"]
 fn three_days_of_a_healthy_chain_send_no_e_mail() {
     twin_sim_kernel::set_time_limit(Duration::from_secs(73 * 3600));
     scenario(Plan { nodes: 1, delivery_speedup: 1, ..Plan::default() }, |world| {
@@ -103,9 +103,10 @@ fn three_days_of_a_healthy_chain_send_no_e_mail() {
                     world.node(0).restart();
                 }
                 // Idle heartbeats would take most of the run's time, so the cluster grows late.
-                (70, 0) => _ = ["n2", "n3"].map(|name| world.add_node(name)),
-                (70, 30) => world.node(0).cut_power(),
-                (70, 50) => world.node(0).restart(),
+                (71, 10) => _ = ["n2", "n3"].map(|name| world.add_node(name)),
+                // The boxes know only the address of this node, which redirects them once it is back.
+                (71, 30) => world.node(0).cut_power(),
+                (71, 32) => world.node(0).restart(),
                 _ => {}
             }
 
