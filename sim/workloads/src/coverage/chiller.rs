@@ -141,8 +141,11 @@ impl Chiller {
         if values["celsius"] == COLD {
             *self.remembered.lock() = values;
         } else if probe == Probe::Odd {
+            // A new probe has none of the old one's readings.
             let old = self.remembered.lock().clone();
-            post(old)?;
+            if old["id"] == values["id"] {
+                post(old)?;
+            }
         }
         Ok(())
     }

@@ -37,7 +37,9 @@ impl Browser {
     /// Starts a browser. If chromedriver is not installed, reports the test as skipped and returns `None`.
     pub fn start() -> Option<Self> {
         twin_testkit::acquire_cluster_slot();
-        let spawned = Command::new("chromedriver").arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+        // With port 0, chromedriver takes a free IPv6 port, and exits if another test has that port for IPv4.
+        let port = format!("--port={}", twin_testkit::ports::free_port());
+        let spawned = Command::new("chromedriver").arg(port).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let Ok(mut driver) = spawned else {
             skipped("the console in a browser: there is no chromedriver (Debian: chromium and chromium-driver)");
             return None;
