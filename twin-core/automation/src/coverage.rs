@@ -368,7 +368,7 @@ impl Subject<'_> {
         };
         let reason = match when.truth(self.twin) {
             None => self.why_unreadable(when),
-            Some(true) if until.as_deref().is_some_and(is_reversed) => {
+            Some(true) if until.as_ref().is_some_and(is_reversed) => {
                 "`when` holds, but so does `until`, so the rule cannot start".to_owned()
             }
             Some(_) => return None,

@@ -125,7 +125,9 @@ impl Feature for Ingest {
             Request::Unknown(ids) => {
                 let now = self.sender_time();
                 let mut unknown = self.state.unknown.lock();
-                ids.into_iter().for_each(|id| unknown.hear(id, now));
+                for id in ids {
+                    unknown.hear(id, now);
+                }
                 Ok(Response::Outcomes(Vec::new()))
             }
             Request::Problems(template, problems) => {

@@ -59,7 +59,7 @@ impl Raised {
 /// No store knows of the devices, so all fallbacks are told.
 fn alarm(ids: &[TwinId], definitions: &Definitions, now: WallTime) -> Alarm {
     let members = [
-        ("unwatched".into(), (ids.len() as i64).into()),
+        ("unwatched".into(), i64::try_from(ids.len()).unwrap_or(i64::MAX).into()),
         ("reason".into(), "their ids have no twin; see `twinctl messages`".into()),
     ];
     let fallbacks: BTreeSet<u64> = definitions.policies.iter().map(|policy| policy.number).collect();
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!((unknown.due(), unknown.0.len()), (vec![], UNKNOWN_IDS_MAX));
 
         unknown.hear(id.clone(), 2 * HOUR);
-        assert_eq!(unknown.due(), [id.clone()]);
+        assert_eq!(unknown.due(), std::slice::from_ref(&id));
 
         unknown.hear(id, 4 * HOUR);
         assert_eq!(unknown.due(), []);

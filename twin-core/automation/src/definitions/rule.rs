@@ -64,7 +64,7 @@ pub struct Rule {
 /// The conditions that start and end a rule.
 #[derive(Clone, Debug)]
 pub(crate) enum Trigger {
-    Condition { when: Box<RuleCondition>, until: Option<Box<RuleCondition>>, for_ms: u64 },
+    Condition { when: RuleCondition, until: Option<RuleCondition>, for_ms: u64 },
     Silence { for_ms: u64 },
 }
 
@@ -85,7 +85,7 @@ impl Rule {
     /// The comparison that starts the rule of a watch.
     pub(crate) fn threshold(&self) -> Option<&Threshold> {
         let Trigger::Condition { when, .. } = &self.trigger else { return None };
-        if let RuleCondition::Threshold(threshold) = &**when { Some(threshold) } else { None }
+        if let RuleCondition::Threshold(threshold) = when { Some(threshold) } else { None }
     }
 
     /// Was the rule lowered from a template's watch?
@@ -203,7 +203,7 @@ impl Rule {
             Trigger::Condition { when, until, .. } => [Some(when), until.as_ref()],
             Trigger::Silence { .. } => [None, None],
         };
-        conditions.into_iter().flatten().flat_map(|condition| condition.paths())
+        conditions.into_iter().flatten().flat_map(RuleCondition::paths)
     }
 }
 
@@ -214,12 +214,12 @@ fn trigger(body: &Body<'_>) -> Result<Trigger, Refusal> {
             None => Ok(Trigger::Silence { for_ms }),
         };
     }
-    let condition = |member| Condition::parse(body, member, &SECTIONS).map(|own| own.map(RuleCondition::Query));
+    let condition =
+        |member| Condition::parse(body, member, &SECTIONS).map(|own| own.map(Box::new).map(RuleCondition::Query));
     Ok(Trigger::Condition {
         when: condition("when")?
-            .ok_or_else(|| body.invalid("when", "a rule needs a trigger: `when` or `silentFor`"))?
-            .into(),
-        until: condition("until")?.map(Box::new),
+            .ok_or_else(|| body.invalid("when", "a rule needs a trigger: `when` or `silentFor`"))?,
+        until: condition("until")?,
         for_ms: body.duration_ms("for", 0..=DURATION_MS_MAX)?.unwrap_or(0),
     })
 }

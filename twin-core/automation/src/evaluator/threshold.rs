@@ -11,7 +11,7 @@ use crate::fields::{Condition, TwinFields, section_name};
 /// A rule's `when` or `until`.
 #[derive(Clone, Debug)]
 pub(crate) enum RuleCondition {
-    Query(Condition),
+    Query(Box<Condition>),
     Threshold(Threshold),
 }
 
@@ -78,7 +78,7 @@ impl RuleCondition {
     /// The properties that the condition names.
     pub(crate) fn paths(&self) -> impl Iterator<Item = (SectionKind, &Path)> {
         let (query, watched) = match self {
-            Self::Query(condition) => (Some(condition), None),
+            Self::Query(condition) => (Some(&**condition), None),
             Self::Threshold(threshold) => (None, Some((SectionKind::Reported, &threshold.property.path))),
         };
         query.into_iter().flat_map(Condition::paths).chain(watched)

@@ -1,6 +1,6 @@
 //! The lapses of binding limits, which coverage finds whatever the rules say.
 
-use twin_automation::{DefinitionKind, DeviceLink, Lapse, LapseCause, Side};
+use twin_automation::{CoveragePair, DefinitionKind, DeviceLink, Lapse, LapseCause, Side};
 use twin_core::availability::AvailabilityState;
 
 use crate::coverage::Case;
@@ -87,7 +87,7 @@ fn the_twins_own_limit_must_be_guarded() {
 #[test]
 fn a_missing_route_is_one_cause_for_the_rule_and_its_limit() {
     let case = Case { route_fault: Some("no policy"), ..watched("") };
-    let causes: Vec<_> = case.pairs().iter().filter_map(|pair| pair.cause()).collect();
+    let causes: Vec<_> = case.pairs().iter().filter_map(CoveragePair::cause).collect();
     assert_eq!(causes, [LapseCause::Unrouted; 2]);
 }
 

@@ -79,7 +79,7 @@ fn three_days_of_a_healthy_chain_send_no_e_mail() {
         for minute in 0..72 * HOUR {
             match (minute / HOUR, minute % HOUR) {
                 (2, 0) => {
-                    apply(world, "store-2,Europe/Berlin,north,,\n", "store-1,fridge-probe1,\nstore-2,fridge-1,\n")
+                    apply(world, "store-2,Europe/Berlin,north,,\n", "store-1,fridge-probe1,\nstore-2,fridge-1,\n");
                 }
                 (30, 0) => {
                     let agent = start_agent(world, "store-2", "bs-2");
@@ -111,7 +111,9 @@ fn three_days_of_a_healthy_chain_send_no_e_mail() {
             }
 
             run_first_store(&first_box, minute);
-            second_box.iter().for_each(|agent| poll(agent, "store-2-fridge-1"));
+            if let Some(agent) = &second_box {
+                poll(agent, "store-2-fridge-1");
+            }
             if let Some(id) = probe.filter(|_| minute % HOUR == 5) {
                 world.office.must("POST", "templates/probe/messages", json!({"id": id, "t": 4}));
             }

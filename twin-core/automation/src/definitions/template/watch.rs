@@ -124,17 +124,14 @@ impl Source<'_> {
         let threshold = |margin, is_within| {
             let property = self.property.clone();
             let template = property.position(&self.template.name);
-            Box::new(RuleCondition::Threshold(Threshold { property, template, side: level.side, margin, is_within }))
+            RuleCondition::Threshold(Threshold { property, template, side: level.side, margin, is_within })
         };
-        let (trigger, severity) = match self.watch.critical.filter(|_| level.is_far) {
-            Some(margin) => {
-                let until = Some(threshold(0.0, true));
-                (Trigger::Condition { when: threshold(margin, false), until, for_ms: 0 }, Severity::Critical)
-            }
-            None => {
-                let for_ms = self.watch.for_ms;
-                (Trigger::Condition { when: threshold(0.0, false), until: None, for_ms }, self.watch.severity)
-            }
+        let (trigger, severity) = if let Some(margin) = self.watch.critical.filter(|_| level.is_far) {
+            let until = Some(threshold(0.0, true));
+            (Trigger::Condition { when: threshold(margin, false), until, for_ms: 0 }, Severity::Critical)
+        } else {
+            let for_ms = self.watch.for_ms;
+            (Trigger::Condition { when: threshold(0.0, false), until: None, for_ms }, self.watch.severity)
         };
 
         let mut words: BTreeMap<_, _> = Language::all().map(|one| (one.code(), self.words(level, one))).collect();
