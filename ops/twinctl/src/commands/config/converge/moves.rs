@@ -118,7 +118,7 @@ impl<'a> Survey<'a> {
                 |name| self.target.definitions.rules.iter().any(|rule| rule.name == name && rule.is_of_watch());
             let is_kept = |(name, when): &(DefinitionName, String)| {
                 kept.iter().any(|(other, same)| {
-                    same == when && (other == name || is_of_watch(name.clone()) && is_of_watch(other.clone()))
+                    other == name || same == when && is_of_watch(name.clone()) && is_of_watch(other.clone())
                 })
             };
             for (rule, _) in rules(old, &old.values.tags).into_iter().filter(|rule| !is_kept(rule)) {
