@@ -106,7 +106,7 @@ function details(visit, data) {
         one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
     }))) : h('p', { class: 'soft' }, 'No properties yet.')),
     h('div', { class: 'even' },
-      section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' ended' : ` opened, ${alarm.severity}`, alarmDetails({ ...twin, name: alarm.name, source: 'device', details: alarm.payload }, {})])) : h('p', { class: 'soft' }, 'None.')),
+      section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.gateway === 'cluster' ? alarm.raisedAt : alarm.at), alarm.name, alarm.severity === 'info' ? ' ended' : ` opened, ${alarm.severity}`, alarmDetails({ ...twin, name: alarm.name, source: 'device', details: alarm.payload }, {})])) : h('p', { class: 'soft' }, 'None.')),
       data.behaviour.behaviour !== null && section('Behaviour', facts([
         ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
         ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],

@@ -1,5 +1,6 @@
 //! Joins the gateway SDK with the local twins: reports go to both, and desired changes are stored before anybody hears of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -52,6 +53,8 @@ pub(crate) struct Agent {
     pub(crate) reporting: tokio::sync::RwLock<()>,
     pub(crate) queued: Mutex<QueuedReports>,
     pub(crate) has_queued: Notify,
+    /// The offsets in the MQTT maps, by twin id.
+    pub(crate) offsets: Mutex<BTreeMap<String, twin_mapping::Offsets>>,
 }
 
 impl Agent {
@@ -97,6 +100,7 @@ impl Agent {
             reporting: <_>::default(),
             queued,
             has_queued,
+            offsets: <_>::default(),
         }))
     }
 

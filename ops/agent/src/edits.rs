@@ -11,7 +11,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use twin_automation::SiteTime;
 use twin_automation::limits::TERMS_SAVE_MS;
 use twin_automation::store::{DeviceAnswer, StoreSite};
+use twin_core::numbers::WallTime;
 use twin_gateway::{Clock as _, Gateway, ReportError, ReportOrigin, SystemClock, TwinId, Version};
+use twin_mapping::clock_path;
+use twin_mapping::limits::DOUBTFUL_RECOVERY_MS;
 
 use crate::agent::Agent;
 use crate::limits::{RULES_TICK, TICK};
@@ -145,23 +148,32 @@ pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, Re
     {
         let Some(twin) = by_id.get_mut(id).filter(|twin| twin.store.rules().next().is_some()) else { continue };
         let values = twin_value(&patch.values);
-        // Readings that may be old end only a rule that they have started.
         let is_doubtful = twin.doubts(patch);
         twin.has_doubtful_start =
             is_doubtful && (twin.has_doubtful_start || twin.store.rules().all(|(_, is_active)| !is_active));
+
         let ids = (id.as_str(), agent.site.as_str());
-        if is_doubtful
-            && !twin.has_doubtful_start
-            && twin.store.would_end(site, ids, &twin_value(&twin.desired), &values)
-        {
-            continue;
+        if twin.store.reads(site, &values) {
+            if !is_doubtful || !twin.store.would_end(site, ids, &twin_value(&twin.desired), &values) {
+                twin.recovering_since = None;
+            } else if !may_end_rule(twin, patch, agent.gateway.time()) {
+                continue;
+            }
         }
+
         twin.store.hear(site, &values);
         if are_taken && step_rules(agent, site, id, twin) {
             unsaved.insert(id.clone());
             agent.signals.to_save.notify_one();
         }
     }
+}
+
+/// May a reading that could be an old one end a store rule? As in the cell, a redated one does so only after a while.
+fn may_end_rule(twin: &mut LocalTwin, patch: &ReportPatch, now: WallTime) -> bool {
+    let since = *twin.recovering_since.get_or_insert(now);
+    let has_waited = patch.origin != ReportOrigin::Redated || since <= now.minus_ms(DOUBTFUL_RECOVERY_MS);
+    has_waited && (twin.has_doubtful_start || patch.unknown.iter().any(|(path, _)| *path == clock_path()))
 }
 
 /// Runs the rules' timers, saves their firings, and counts the time without contact. Never returns.

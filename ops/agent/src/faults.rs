@@ -109,6 +109,11 @@ impl Faults {
         self.expire(now);
     }
 
+    /// Ends the fault of the device's clock.
+    pub(crate) fn clock_is_valid(&mut self) {
+        self.is_declared &= self.by_pointer.remove(&twin_mapping::clock_path().to_string()).is_none();
+    }
+
     /// Forgets the faults of properties that are not read any more.
     pub(crate) fn retain(&mut self, is_read: impl Fn(&Path) -> bool) {
         let before = self.by_pointer.len();

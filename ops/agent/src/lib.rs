@@ -51,7 +51,6 @@ mod api;
 mod availability;
 mod behaviour_code;
 mod behaviours;
-mod calibration;
 mod cell_link;
 mod cli;
 mod contents;

@@ -145,6 +145,9 @@ pub(crate) const MODBUS_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const MODBUS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Unanswered requests in a row after which a unit is offline: three polls, each with one retry.
 pub(crate) const MODBUS_MISSES_MAX: u32 = 6;
+/// Time for which a device must fail under the running maps before new ones that it failed under are applied: its lease may have run out
+/// during their trial.
+pub(crate) const MODBUS_RETRIAL_AFTER: Duration = Duration::from_secs(30);
 /// Longest wait after a failed poll, so that a dead unit with a long interval is noticed as fast as others.
 pub(crate) const MODBUS_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Time for which a unit may answer "busy" before its values are unknown. Saving settings or restarting takes a few seconds.

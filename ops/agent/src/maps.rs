@@ -53,7 +53,9 @@ impl Maps {
             .into_iter()
             .map(|(name, map)| mqtt::parse_map(&name, map, site))
             .collect::<Result<Vec<_>, _>>()?;
-        Ok(Self { buses: modbus::parse_maps(body.modbus, site)?, rules: rules.into_iter().flatten().collect() })
+        let mut rules: Vec<Rule> = rules.into_iter().flatten().collect();
+        Rule::share_lists(&mut rules);
+        Ok(Self { buses: modbus::parse_maps(body.modbus, site)?, rules })
     }
 
     /// Refuses maps that go beyond the local configuration, and names the line to add there.

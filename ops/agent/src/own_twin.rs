@@ -13,7 +13,8 @@ use crate::agent::Agent;
 use crate::enrolment::KeptMaps;
 use crate::health::shortened;
 use crate::limits::{
-    COUNTERS_EVERY, DISK_FREE_BYTES_MIN, REPORTED_MAPS_BYTES_MAX, REPORTED_MAPS_MEMBERS_MAX, SELF_TEST_TIMEOUT, TICK,
+    COUNTERS_EVERY, DISK_FREE_BYTES_MIN, MODBUS_RETRIAL_AFTER, REPORTED_MAPS_BYTES_MAX, REPORTED_MAPS_MEMBERS_MAX,
+    SELF_TEST_TIMEOUT, TICK,
 };
 use crate::maps::{LocalPermissions, Maps};
 use crate::mqtt::Broker;
@@ -29,6 +30,8 @@ pub(crate) struct Drivers {
     maps: Object,
     modbus: modbus::ServedTwins,
     tasks: JoinSet<()>,
+    /// The latest maps that have failed their trial.
+    failed: Option<(Object, modbus::Regression)>,
 }
 
 impl Drivers {
@@ -40,7 +43,8 @@ impl Drivers {
     ) -> anyhow::Result<Self> {
         let stored = agent.file.maps()?;
         let modbus = agent.drivers.modbus.clone();
-        let mut drivers = Self { agent, permissions, broker, maps: Object::new(), modbus, tasks: JoinSet::new() };
+        let mut drivers =
+            Self { agent, permissions, broker, maps: Object::new(), modbus, tasks: JoinSet::new(), failed: None };
         let applied = drivers.apply(stored, Maps::parse_stored).await;
         drivers.agent.health.set("maps", applied.map(drop));
         Ok(drivers)
@@ -54,6 +58,7 @@ impl Drivers {
             tokio::select! {
                 _ = subscriber.next() => {}
                 () = agent.drivers.answered.notified() => {}
+                () = until_outdated(&agent, self.failed.as_ref().map(|(_, regression)| regression)) => self.failed = None,
                 Some(_) = self.tasks.join_next() => return,
             }
             let Some((mut maps, version)) = agent.reader.desired(&agent.own_id) else { continue };
@@ -116,10 +121,30 @@ impl Drivers {
     ) -> Result<bool, String> {
         if desired == self.maps {
             return Ok(false);
+        } else if let Some((_, regression)) = self.failed.as_ref().filter(|(maps, _)| *maps == desired) {
+            return Err(regression.reason.clone());
         }
         let maps = parse(&desired, self.agent.site.as_str())?;
         maps.check_permitted(&self.permissions)?;
+        let running = Maps::parse_stored(&self.maps, self.agent.site.as_str())?;
+
         self.tasks.shutdown().await;
+        if let Some(regression) = modbus::find_regression(&self.agent, &running.buses, &maps.buses).await {
+            let reason = regression.reason.clone();
+            self.failed = Some((desired, regression));
+            self.run(running);
+            return Err(reason);
+        }
+
+        self.run(maps);
+        self.maps = desired;
+        self.failed = None;
+        Ok(true)
+    }
+
+    /// Starts the drivers. None may be running.
+    fn run(&mut self, maps: Maps) {
+        *self.agent.offsets.lock() = maps.rules.iter().flat_map(|rule| rule.offsets.clone()).collect();
         let mut left = self.modbus.follow(&self.agent, &maps.buses);
         self.agent.health.forget("mqtt ");
         left.extend(mqtt::follow_rules(&self.agent, &maps.rules));
@@ -134,8 +159,18 @@ impl Drivers {
             let driver = mqtt::drive(Arc::clone(&self.agent), broker, maps.rules, polled);
             self.tasks.spawn(self.agent.watchdog.clone().watch("the MQTT driver", driver));
         }
-        self.maps = desired;
-        Ok(true)
+    }
+}
+
+/// Waits until maps that have failed their trial are worth another.
+async fn until_outdated(agent: &Agent, regression: Option<&modbus::Regression>) {
+    let Some(regression) = regression else { return std::future::pending().await };
+    let mut ticks = interval(TICK);
+    let mut answered_at = Instant::now();
+    while ticks.tick().await < answered_at + MODBUS_RETRIAL_AFTER {
+        if regression.persists(agent) {
+            answered_at = Instant::now();
+        }
     }
 }
 

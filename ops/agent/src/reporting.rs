@@ -30,6 +30,18 @@ impl Agent {
         self.report_patches(patches, source).await
     }
 
+    /// Reports for a program. The offsets of the MQTT maps apply too, since the record says that the device is calibrated.
+    pub(crate) async fn report_from_program(
+        &self,
+        mut reports: Vec<(TwinId, ReportPatch)>,
+        source: Option<SourcePosition>,
+    ) -> Result<(), ReportError> {
+        for (id, patch) in &mut reports {
+            self.offsets.lock().get(id.as_str()).into_iter().for_each(|offsets| offsets.apply(&mut patch.values));
+        }
+        self.report_patches(reports, source).await
+    }
+
     /// Like [`Self::report`], with the origin and the time of each patch.
     pub(crate) async fn report_patches(
         &self,

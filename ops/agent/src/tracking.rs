@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use twin_automation::store::MonitoredValues;
 use twin_gateway::{Availability, Path, ReportOrigin, TwinId, WallTime};
 use twin_mapping::limits::CLOCK_SKEW;
-use twin_mapping::{Arrival, Expectation, Freshness, Object, Sample, Within, insert, lookup, plausible};
+use twin_mapping::{Arrival, Expectation, Freshness, Object, Sample, Within, clock_path, insert, lookup, plausible};
 
 use crate::agent::Agent;
 use crate::availability::declare;
@@ -85,10 +85,12 @@ impl LocalTwin {
         self.track();
         let Some(tracking) = self.tracking.as_deref_mut() else { return Vec::new() };
         let sample = Sample { values, gaps: Vec::new(), time: measured_at.map(Ok) };
+        let clock_fault = sample.clock_fault(now);
+        unknown.extend(clock_fault.clone().map(|reason| (clock_path(), reason)));
         let parts = tracking.freshness.split(sample, &self.reported, tracking.arrival(now));
         let patch_of = |(origin, part): (ReportOrigin, Sample)| ReportPatch {
             origin,
-            measured_at: measured_at.filter(|_| origin != ReportOrigin::Redated),
+            measured_at: measured_at.filter(|_| origin != ReportOrigin::Redated || clock_fault.is_some()),
             is_judged: true,
             ..ReportPatch::live(part.values)
         };

@@ -88,6 +88,9 @@ pub(crate) struct LocalTwin {
     /// The store rules were idle when the present run of doubtful readings began.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_doubtful_start: bool,
+    /// Since when redated readings would have ended a store rule.
+    #[serde(skip)]
+    pub(crate) recovering_since: Option<WallTime>,
     /// `desired` with the edits on top; `None`: there are none.
     #[serde(skip)]
     shown: Option<Object>,
@@ -270,6 +273,9 @@ impl LocalTwins {
             let faults = twin.faults.get_or_insert_default();
             let now = Instant::now();
             faults.valid(&patch.values, now);
+            if patch.origin == ReportOrigin::Device {
+                faults.clock_is_valid();
+            }
             for (path, reason) in &patch.unknown {
                 if patch.expired.contains(path) {
                     faults.expired(path, reason);

@@ -116,6 +116,8 @@ impl ClusterFeature {
     pub const MANAGERS: Self = Self::named("managers");
     /// Watches, the alarms of binding limits, and the members `maxAge`, `pages` and a step's `during`.
     pub const LIMITS: Self = Self::named("limits");
+    /// Templates whose `messages` have `history`.
+    pub const STORED_READINGS: Self = Self::named("stored-readings");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");
     /// Group keys and CAs that admit MQTT devices.

@@ -144,6 +144,8 @@ fn decode_v3(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
     })
 }
 
+const PACKET_TOO_LARGE: u8 = 0x95;
+
 fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Incoming, Error> {
     let header = v5::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
     match header.typ {
@@ -156,6 +158,13 @@ fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
             }
         }
         v5::PacketType::Puback => {
+            // Mosquitto refuses a message above its `message_size_limit` with this code, which the standard lacks for a PUBACK.
+            if let [high, low, PACKET_TOO_LARGE, ..] = body[..] {
+                let id = u16::from_be_bytes([high, low]).try_into()?;
+                let reason = "the message is too large".to_owned();
+                return Ok(Incoming::Refused { id, code: PubackReasonCode::PayloadFormatInvalid, reason });
+            }
+
             let v5::Puback { pid: id, reason_code, properties } = v5::Puback::decode(body, &mut 0, header)?;
             if matches!(reason_code, PubackReasonCode::Success | PubackReasonCode::NoMatchingSubscribers) {
                 return Ok(Incoming::Accepted(id));

@@ -144,6 +144,18 @@ async fn the_limits_of_an_mqtt_5_broker_are_kept() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn mosquittos_code_for_an_oversized_message_refuses_only_that_message() {
+    let (mut client, mut broker) = connected(Version::V5, &[0x20, 3, 0, 0, 0], 1024).await;
+    client.publish("a", Bytes::new()).unwrap();
+
+    let (refusals, ()) = tokio::join!(client.wait_for_verdicts(), async {
+        let (_, message) = next_packet(&mut broker).await;
+        broker.write_all(&[0x40, 3, message[3], message[4], 0x95]).await.unwrap();
+    });
+    assert!(matches!(&refusals.unwrap()[..], [refusal] if refusal.is_permanent));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_message_at_qos_0_counts_once_a_later_ping_is_answered() {
     let (mut client, mut broker) = connected(Version::V5, &[0x20, 5, 0, 0, 2, 0x24, 0], 1024).await;
     assert_eq!(sent(&mut client, &mut broker).await.0, PINGREQ);

@@ -7,6 +7,7 @@ use twin_core::alarm::Alarm;
 use twin_core::command::{StateBody, TwinCommand};
 use twin_core::ids::GatewayId;
 use twin_core::json::{compact_len, parse};
+use twin_core::limits::EVENT_BYTES_MAX;
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{CallNo, Version};
 use twin_core::payload::Payload;
@@ -86,10 +87,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             TopicDialect::Plain => {
                 let taken = match plain::parse_topic(&topic, &device) {
                     Some(plain::PlainMessageKind::Report) => self.report(payload).await?,
-                    Some(plain::PlainMessageKind::Event(name)) => match payload.and_then(|payload| json(&payload)) {
-                        Ok(payload) => self.event(name, payload.into()).await?,
-                        Err(refusal) => Err(refusal),
-                    },
+                    Some(plain::PlainMessageKind::Event(name)) => {
+                        match payload.and_then(|body| plain_event(name, &body)) {
+                            Ok(payload) => self.event(name, payload).await?,
+                            Err(refusal) => Err(refusal),
+                        }
+                    }
                     Some(plain::PlainMessageKind::Alarm(name)) => {
                         let now = self.clock.wall();
                         match payload.and_then(|payload| plain::alarm(name, json(&payload)?, now)) {
@@ -270,6 +273,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
 fn json(payload: &[u8]) -> Result<Value, Refusal> {
     parse(payload, "message").map_err(|error| Refusal::Invalid { message: error.to_string() })
+}
+
+/// The payload of a plain client's event. Telemetry is never refused for its content, since a map may read a part of it.
+fn plain_event(name: &str, body: &[u8]) -> Result<Payload, Refusal> {
+    let payload = json(body).map(Payload::Value);
+    let is_valid = payload.as_ref().is_ok_and(|payload| payload.check_within("event", EVENT_BYTES_MAX).is_ok());
+    if name == azure::TELEMETRY && !is_valid { Ok(azure::message_event(body, &[])) } else { payload }
 }
 
 fn foreign(topic: &str) -> DisconnectReason {

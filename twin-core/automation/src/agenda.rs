@@ -53,6 +53,8 @@ record! {
         pub(crate) history: Vec<HistoryState> = Vec::new(),
         /// Set while the cluster expects to hear from a device without a gateway.
         pub(crate) watch: Option<Box<DeviceWatch>> = None,
+        /// The open alarms that redated readings would end, by number, each with the time of the first such reading.
+        pub(crate) recoveries: Vec<(u64, WallTime)> = Vec::new(),
     }
 }
 
@@ -85,6 +87,8 @@ record! {
         /// The messages and readings that the map could not read, and the time and reason of the latest.
         pub(crate) unreadable: u64,
         pub(crate) last_error: Option<(WallTime, String)>,
+        /// The latest readings were late ones or repeats, so the device does not count as heard.
+        pub(crate) is_stale: bool = false,
     }
 }
 

@@ -16,8 +16,9 @@ pub enum ReportOrigin {
     /// raise an alarm, but changes no property and ends no alarm. It is not sent to a node of an earlier release, and
     /// becomes a dead letter instead.
     History,
-    /// A live reading from a source whose clock was set back. It is dated by its arrival, and ends only an alarm that
-    /// such readings opened. It is not sent to a node of an earlier release, and becomes a dead letter instead.
+    /// A reading whose own time is unreadable or implausible, or from a clock that was set back. It is dated by its
+    /// arrival. It may be an old one, so it ends no alarm at once. It is not sent to a node of an earlier release, and
+    /// becomes a dead letter instead.
     Redated,
 }
 

@@ -40,8 +40,8 @@ pub(crate) fn rfc3339_bytes(time: WallTime) -> [u8; 24] {
 }
 
 /// Parses a time such as `2026-12-24`, `2026-12-24T18:00` or `2026-12-24T18:00:00.123`. A time of day may end with `Z`
-/// or an offset such as `+01:00`; the default is UTC. Fractions are truncated to milliseconds. Returns `None` if the
-/// text is not a valid time.
+/// or an offset such as `+01:00`, `+0100` or `+01`; the default is UTC. Fractions are truncated to milliseconds. Returns
+/// `None` if the text is not a valid time.
 pub fn parse_time(text: &str) -> Option<WallTime> {
     let (date, time) = text.split_once(['T', 't', ' ']).map_or((text, None), |(date, time)| (date, Some(time)));
     let (year, rest) = date.split_once('-')?;
@@ -57,6 +57,37 @@ pub fn parse_time(text: &str) -> Option<WallTime> {
     Some(WallTime::new(days * DAY_MS + in_day_ms))
 }
 
+/// Parses a time as devices write it, if it names its zone. Besides the forms of [`parse_time`], that may be ISO 8601's
+/// basic format, a decimal comma, or a zone after a space, such as `UTC`.
+pub fn parse_zoned_time(text: &str) -> Option<WallTime> {
+    let mut text = text.trim().replace(',', ".").replace(" +", "+").replace(" -", "-");
+    if let Some(rest) = ["UTC", "GMT"].into_iter().find_map(|zone| text.strip_suffix(zone)).map(str::trim_end) {
+        text = if has_zone(rest) { rest.to_owned() } else { format!("{rest}Z") };
+    }
+
+    if text.is_ascii() && text.len() > "20261224T180000".len() && text.find('T') == Some(8) {
+        for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
+            text.insert(at, separator);
+        }
+    }
+    parse_time(&text).filter(|_| has_zone(&text))
+}
+
+fn has_zone(text: &str) -> bool {
+    text.get("2026-12-24T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']))
+}
+
+/// Reads seconds, milliseconds, microseconds or nanoseconds since 1970. For the years 1973 to 5138, the size tells the unit.
+pub fn epoch_time(epoch: f64) -> WallTime {
+    let ms = match epoch {
+        ..1e11 => epoch * 1e3,
+        ..1e14 => epoch,
+        ..1e17 => epoch / 1e3,
+        _ => epoch / 1e6,
+    };
+    WallTime::new(ms.round() as i64)
+}
+
 /// Parses a time of day such as `18:00:00.123+01:00` into milliseconds since midnight UTC.
 fn time_of_day_ms(text: &str) -> Option<i64> {
     let minutes = |hours: &str, minutes: &str| {
@@ -69,8 +100,9 @@ fn time_of_day_ms(text: &str) -> Option<i64> {
         None => match text.rfind(['+', '-']) {
             None => (text, 0),
             Some(at) => {
-                let (hours, rest) = text[at + 1..].split_once(':')?;
-                let ahead = minutes(hours, rest)?;
+                let (hours, rest) = text[at + 1..].split_at_checked(2)?;
+                let ahead =
+                    minutes(hours, if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) })?;
                 (&text[..at], if text[at..].starts_with('+') { ahead } else { -ahead })
             }
         },
@@ -175,6 +207,30 @@ mod tests {
             "2026-12-24T18:00:00\u{fc}",
         ] {
             assert_eq!(parse_time(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn devices_times_are_read_in_every_usual_form_but_never_without_a_zone() {
+        let expected = parse_time("2027-01-04T05:00:00Z").unwrap();
+        for text in [
+            "2027-01-04T06:00:00+0100",
+            "2027-01-04T06:00+01",
+            "2027-01-03T23:30:00-0530",
+            "2027-01-04 06:00:00 +0100",
+            "2027-01-04 05:00:00 UTC",
+            "2027-01-04 05:00:00 +0000 UTC",
+            "2027-01-04T05:00:00,000Z",
+            "20270104T060000+0100",
+            "20270104T050000Z",
+        ] {
+            assert_eq!(parse_zoned_time(text), Some(expected), "{text}");
+        }
+        for text in ["2027-01-04T05:00:00", "2027-01-04", "20270104T050000", "2027-01-04 06:00:00 CET", "UTC"] {
+            assert_eq!(parse_zoned_time(text), None, "{text}");
+        }
+        for per_second in [1.0, 1e3, 1e6, 1e9] {
+            assert_eq!(epoch_time((expected.get() / 1000) as f64 * per_second), expected);
         }
     }
 

@@ -11,8 +11,14 @@ use crate::freshness::{Arrival, Freshness};
 use crate::limits::DEVICE_ENTRIES_MAX;
 use crate::patch::{Object, ReportPatch, lookup};
 use crate::payload::parse_number;
+use crate::storable::drop_surplus;
 use crate::validity::{Gap, GapKind};
 use crate::value_map::{Sample, ValueMap};
+
+/// The name under which a twin lists a fault of its device's clock among its unknown values. It is no reported property.
+pub fn clock_path() -> Path {
+    Path::from_keys(["deviceClock"])
+}
 
 /// The properties that a map has removed as unknown, by JSON pointer, each with whether it is a number.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,20 +31,26 @@ impl UnknownValues {
     pub fn weigh(
         &mut self,
         map: &ValueMap,
-        sample: Sample,
+        mut sample: Sample,
         cache: &Object,
         freshness: Option<(&mut Freshness, Arrival)>,
     ) -> (Vec<ReportPatch>, Vec<String>) {
+        let surplus = drop_surplus(&mut sample.values, cache);
+        let mut errors = Vec::from_iter(surplus.first().map(|first| {
+            format!("{first} and {} more values are dropped, because the twin has no room for them", surplus.len() - 1)
+        }));
+
         let measured_at = sample.measured_at();
         let time_error = sample.time.clone().and_then(Result::err);
+        let clock_fault = freshness.as_ref().and_then(|(_, arrival)| sample.clock_fault(arrival.wall));
         let parts = match freshness {
             Some((freshness, arrival)) => freshness.split(sample, cache, arrival),
             None => vec![(ReportOrigin::Device, sample)],
         };
-        let mut errors = Vec::new();
+
         let mut patches = Vec::new();
         for (origin, mut part) in parts {
-            let patch = if origin == ReportOrigin::History {
+            let mut patch = if origin == ReportOrigin::History {
                 self.take_texts(map, &Path::root(), &mut part.values, cache, &mut part.gaps);
                 errors.extend(part.problems());
                 ReportPatch::live(part.values)
@@ -47,7 +59,9 @@ impl UnknownValues {
                 errors.extend(unreadable);
                 patch
             };
-            let measured_at = measured_at.filter(|_| origin != ReportOrigin::Redated);
+            patch.unknown.extend(clock_fault.clone().map(|reason| (clock_path(), reason)));
+            // An implausible time stays, so that the gateway counts it as ignored.
+            let measured_at = measured_at.filter(|_| origin != ReportOrigin::Redated || clock_fault.is_some());
             patches.push(ReportPatch { origin, measured_at, is_judged: true, ..patch });
         }
         errors.extend(time_error);
@@ -76,7 +90,7 @@ impl UnknownValues {
             match kind {
                 _ if !unknown.is_empty() => {}
                 GapKind::InvalidNumber | GapKind::Invalid => unknown.push(path),
-                GapKind::Unreadable => errors.push(reason.clone()),
+                GapKind::Unreadable => errors.push(format!("{path}: {reason}")),
                 // The twin may have a number that a box has never seen.
                 GapKind::Null if lookup(cache, &path).is_none() => patch.remove(&path),
                 GapKind::Null => {}

@@ -38,6 +38,11 @@ impl Within {
         &self.text
     }
 
+    /// The reason why a device is offline although it sends messages, whose times do not advance.
+    pub fn stale_reason(&self) -> String {
+        format!("the device's messages had no newer time within {}: check its clock", self.text)
+    }
+
     /// The reason why a device is offline after this silence.
     pub fn offline_reason(&self) -> String {
         format!("no message from the device within {}", self.text)

@@ -74,7 +74,7 @@ impl Property {
     /// Judges and notes a reading. `newest` also covers the properties above and below this one.
     fn take(
         &mut self,
-        (own, is_time_unreadable): (Option<WallTime>, bool),
+        (own, states_time): (Option<WallTime>, bool),
         newest: WallTime,
         is_unchanged: bool,
         arrival: Arrival,
@@ -88,8 +88,7 @@ impl Property {
                 if is_dated_now { ReportOrigin::Redated } else { self.follow_late(own, arrival.wall) }
             }
             _ if is_duplicate && (self.is_expired || self.is_superseded) => ReportOrigin::History,
-            // A source whose times were never readable is simply undated.
-            None if is_time_unreadable && self.measured_at.is_some() => ReportOrigin::Redated,
+            None if states_time => ReportOrigin::Redated,
             _ => ReportOrigin::Device,
         };
         if origin == ReportOrigin::History || is_duplicate && is_unchanged {
@@ -157,7 +156,7 @@ impl Freshness {
     /// Notes a reading, and splits it by origin. `cache` has the twin's values. The parts have no time; only history can be the sole one.
     pub fn split(&mut self, sample: Sample, cache: &Object, arrival: Arrival) -> Vec<(ReportOrigin, Sample)> {
         let own = plausible(sample.measured_at(), arrival.wall);
-        let time = (own, matches!(sample.time, Some(Err(_))));
+        let time = (own, sample.time.is_some());
         let is_empty = sample.is_empty();
         // Properties that share an entry are judged once.
         let mut judged = BTreeMap::new();

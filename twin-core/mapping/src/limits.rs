@@ -8,7 +8,7 @@ use twin_core::numbers::WallTime;
 pub const EXPECT_DEFAULT: &str = "25h";
 /// Longest such time, in hours: a year.
 pub const EXPECT_HOURS_MAX: u64 = 365 * 24;
-/// Readings in the list that `each` names: a day of readings at six minutes.
+/// Readings in the list that `each` or `history` names: a day of readings at six minutes.
 pub const EACH_MAX: usize = 256;
 /// Unknown values that are kept for one device, and properties that have a newest time of their own. Further ones share one time.
 pub const DEVICE_ENTRIES_MAX: usize = 64;
@@ -22,6 +22,9 @@ pub const CLOCK_SKEW: Duration = Duration::from_secs(300);
 pub const ARRIVAL_PRECISION_MS: u64 = 5000;
 /// Longest time between the arrivals of two readings of one list.
 pub const LIST_ARRIVAL_MS: u64 = 1000;
+
+/// Time for which readings that may be old must arrive within a rule's limit before they end it: the default delay of a watch.
+pub const DOUBTFUL_RECOVERY_MS: u64 = 15 * 60_000;
 
 /// Consecutive late readings that show a clock that was set back, if they advance as their arrivals do.
 pub const SET_BACK_READINGS: u8 = 3;

@@ -42,9 +42,12 @@ impl NetworkServer {
         Self::ALL.into_iter().find(|server| preset == server.preset)
     }
 
-    /// Gives a map the preset's `reported` and `time`, unless it has its own.
+    /// Gives a map the preset's `reported`, `time` and `history`, unless it has its own.
     pub fn fill(self, map: &mut crate::Object) {
         map.entry("reported").or_insert_with(|| serde_json::json!({"*": self.values}));
         map.entry("time").or_insert_with(|| self.time.into());
+        if !map.contains_key("each") {
+            map.entry("history").or_insert_with(|| format!("{}/history", self.values).into());
+        }
     }
 }

@@ -6,15 +6,21 @@ use serde::Deserialize;
 use serde_json::Value;
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
+use twin_core::time_text::rfc3339;
 
 use crate::expect::Expectation;
+use crate::freshness::plausible;
 use crate::limits::EACH_MAX;
 use crate::patch::{Object, is_same};
 use crate::payload::{parse_number, parse_time};
+use crate::storable;
 use crate::validity::{Gap, GapKind, Validity};
 
 /// The beginning of the error about a message that is not for the map.
 pub const NO_FIELDS: &str = "the payload has none of the mapped fields";
+
+/// The error about a message of which `each` reads only the list.
+pub const NOT_READ: &str = "the reading beside the list of `each` is not read: name the list in `history` to read both";
 
 /// The name in `reported` that stands for a level of the topic.
 const PROPERTY: &str = "{property}";
@@ -30,7 +36,20 @@ struct MapBody {
     time: Option<String>,
     zone: Option<String>,
     each: Option<String>,
+    history: Option<HistoryBody>,
     expect: Option<Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "history takes a JSON pointer, false, or `each`, `time` and `reported`"
+)]
+enum HistoryBody {
+    Off(bool),
+    List(String),
+    Own { each: String, time: Option<String>, reported: Option<BTreeMap<String, String>> },
 }
 
 /// Reads the values of messages.
@@ -51,6 +70,8 @@ pub struct ValueMap {
     is_utc: bool,
     /// A JSON pointer to a list of readings.
     each: Option<String>,
+    /// The map of the stored readings beside a live one. It has `each` and `time`.
+    history: Option<Box<Self>>,
 }
 
 /// The values of one reading.
@@ -75,6 +96,15 @@ impl Sample {
         self.time.as_ref()?.as_ref().ok().copied()
     }
 
+    /// The reason why the time that the reading states is not used.
+    pub fn clock_fault(&self, now: WallTime) -> Option<String> {
+        match self.time.as_ref()? {
+            Ok(time) if plausible(Some(*time), now).is_some() => None,
+            Ok(time) => Some(format!("the device's clock is wrong: it dates a reading {}", rfc3339(*time))),
+            Err(reason) => Some(reason.clone()),
+        }
+    }
+
     /// The invalid and unreadable parts of the reading.
     pub fn problems(&self) -> impl Iterator<Item = String> {
         let gaps = self.gaps.iter().filter(|gap| gap.kind != GapKind::Null);
@@ -95,8 +125,8 @@ impl Sample {
 
 impl ValueMap {
     /// The members that [`Self::take`] reads.
-    pub const MEMBERS: [&str; 9] =
-        ["reported", "except", "values", "invalid", "valid", "time", "zone", "each", "expect"];
+    pub const MEMBERS: [&str; 10] =
+        ["reported", "except", "values", "invalid", "valid", "time", "zone", "each", "history", "expect"];
 
     /// Takes its members out of a map's body, and parses them.
     pub fn take(body: &mut Object) -> Result<Self, String> {
@@ -110,10 +140,12 @@ impl ValueMap {
         }
         body.time.iter().try_for_each(|pointer| check_pointer("time", pointer))?;
         body.each.iter().try_for_each(|pointer| check_pointer("each", pointer))?;
-        if let Some(zone) = body.zone.as_ref().filter(|zone| *zone != "UTC" || body.time.is_none()) {
+        let has_time = body.time.is_some() || body.history.is_some();
+        if let Some(zone) = body.zone.as_ref().filter(|zone| *zone != "UTC" || !has_time) {
             return Err(format!("zone: {zone:?} is not supported; with `time`, it may be \"UTC\""));
         }
-        Ok(Self {
+
+        let map = Self {
             reported: body.reported,
             expect: Expectation::parse(body.expect)?,
             except: body.except,
@@ -122,7 +154,44 @@ impl ValueMap {
             time: body.time,
             is_utc: body.zone.is_some(),
             each: body.each,
-        })
+            history: None,
+        };
+        let history = match body.history {
+            None | Some(HistoryBody::Off(false)) => return Ok(map),
+            Some(HistoryBody::Off(true)) => return Err("history needs a JSON pointer to the list".to_owned()),
+            Some(HistoryBody::List(each)) => map.for_history(each, None, None),
+            Some(HistoryBody::Own { each, time, reported }) => map.for_history(each, time, reported),
+        };
+        Ok(Self { history: Some(Box::new(history?)), ..map })
+    }
+
+    /// The map of the list at `each`. By default its items look like the object that holds the list, and have a `timestamp`.
+    fn for_history(
+        &self,
+        each: String,
+        time: Option<String>,
+        reported: Option<BTreeMap<String, String>>,
+    ) -> Result<Self, String> {
+        let parent = each.rsplit_once('/').map_or("", |(parent, _)| parent);
+        let in_item = |pointer: &String| {
+            pointer.strip_prefix(parent).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(str::to_owned)
+        };
+        let like_parent = self.reported.iter().filter_map(|(name, pointer)| Some((name.clone(), in_item(pointer)?)));
+        let reported = reported.unwrap_or_else(|| like_parent.collect());
+        let time = time.or_else(|| in_item(self.time.as_ref()?)).unwrap_or_else(|| "/timestamp".to_owned());
+
+        reported.values().chain([&each, &time]).try_for_each(|pointer| check_pointer("history", pointer))?;
+        if let Some(name) = reported.keys().find(|name| *name != "*" && !self.reports(name)) {
+            return Err(format!("`history` names {name}, which the map does not report"));
+        }
+
+        let except = self.except.iter().map(String::as_str).chain(time.get(1..)).map(str::to_owned).collect();
+        Ok(Self { reported, except, time: Some(time), each: Some(each), ..self.clone() })
+    }
+
+    /// Leaves the stored readings to another map of the same messages, if that one reads their list.
+    pub fn leave_history_to(&mut self, other: &Self) {
+        self.history.take_if(|history| history.each == other.each);
     }
 
     /// Refuses options for properties that are not reported, so that a typing error does not disable a safeguard.
@@ -147,7 +216,7 @@ impl ValueMap {
 
     /// Can readings have a time of their own?
     pub const fn has_time(&self) -> bool {
-        self.time.is_some()
+        self.time.is_some() || self.history.is_some()
     }
 
     /// The value that a word in a payload stands for.
@@ -160,21 +229,89 @@ impl ValueMap {
         self.words.iter().find(|(_, meaning)| is_same(meaning, value)).map(|(word, _)| word.as_str())
     }
 
-    /// The readings in a payload, oldest first. A payload without the list of `each` is one reading.
+    /// The messages in a payload, oldest first: the items of the list of `each`, or of a list that the map has no pointer into.
     ///
-    /// An item without a readable time is an error if the map has `time`: as a current reading it could end an alarm.
+    /// An item without a time is an error if the map has `time`: as a current reading it could end an alarm.
     pub fn items<'a>(&self, payload: &'a Value) -> Result<Vec<Result<&'a Value, String>>, String> {
-        let Some(Value::Array(items)) = self.each.as_ref().and_then(|pointer| payload.pointer(pointer)) else {
-            return Ok(vec![Ok(payload)]);
-        };
-        if items.len() > EACH_MAX {
-            return Err(format!("the list has {} readings; the limit is {EACH_MAX}", items.len()));
+        let mut items = Vec::new();
+        match (self.list_in(payload), payload.as_array().filter(|_| !self.reads_list(payload))) {
+            (Some(list), _) => {
+                items.extend(self.has_unread_reading(payload, list).then(|| Err(NOT_READ.to_owned())));
+                items.extend(self.by_time(list)?);
+            }
+            (None, Some(list)) if list.len() == 1 && list[0].is_object() => return self.items(&list[0]),
+            (None, Some(list)) if list.first().is_some_and(Value::is_object) => items = self.by_time(list)?,
+            (None, _) => items.push(Ok(payload)),
         }
-        let missing = |pointer| Err(format!("a reading in the list has no time at {pointer}"));
-        let time_of = |item| self.time.as_ref().map(|pointer| self.time_of(item).unwrap_or_else(|| missing(pointer)));
-        let mut dated: Vec<_> = items.iter().map(|item| (time_of(item).transpose(), item)).collect();
-        dated.sort_by_key(|(time, _)| time.as_ref().ok().copied());
-        Ok(dated.into_iter().map(|(time, item)| time.map(|_| item)).collect())
+        Ok(items)
+    }
+
+    fn list_in<'a>(&self, payload: &'a Value) -> Option<&'a Vec<Value>> {
+        payload.pointer(self.each.as_ref()?)?.as_array()
+    }
+
+    fn reads_list(&self, list: &Value) -> bool {
+        let mut pointers = self.reported.iter().filter(|(name, pointer)| *name != "*" || !pointer.is_empty());
+        pointers.any(|(_, pointer)| list.pointer(pointer).is_some())
+    }
+
+    fn by_time<'a>(&self, list: &'a [Value]) -> Result<Vec<Result<&'a Value, String>>, String> {
+        if list.len() > EACH_MAX {
+            return Err(format!("the list has {} readings; the limit is {EACH_MAX}", list.len()));
+        }
+
+        let mut dated: Vec<_> = list.iter().map(|item| (self.time_of(item), item)).collect();
+        dated.sort_by_key(|(time, _)| time.clone().and_then(Result::ok));
+        let checked = dated.into_iter().map(|(time, item)| match (time, &self.time) {
+            (None, Some(pointer)) => Err(format!("a reading in the list has no time at {pointer}")),
+            _ => Ok(item),
+        });
+        Ok(checked.collect())
+    }
+
+    /// Does the object that holds a list have a number that the map reads from its items?
+    fn has_unread_reading(&self, payload: &Value, list: &[Value]) -> bool {
+        let parent = self.each.as_ref().and_then(|each| payload.pointer(each.rsplit_once('/')?.0));
+        let Some(beside) = parent.and_then(|parent| self.read(parent, None).ok()) else { return false };
+
+        let in_item = list.first().and_then(|item| self.read(item, None).ok()).unwrap_or_default();
+        let is_reading = |name: &String| {
+            self.reported.contains_key(name)
+                || in_item.values.contains_key(name)
+                    && self.time.as_ref().is_none_or(|time| time.get(1..) != Some(name))
+        };
+        beside.values.iter().any(|(name, value)| value.is_number() && is_reading(name))
+    }
+
+    /// The readings of a payload: oldest first, and stored ones before the live one. `check` refuses a live one that is not for the map.
+    pub fn samples(
+        &self,
+        payload: &Value,
+        property: Option<&str>,
+        check: &dyn Fn(&Value) -> Result<(), String>,
+    ) -> Vec<Result<Sample, String>> {
+        let mut samples = Vec::new();
+
+        for item in self.items(payload).unwrap_or_else(|error| vec![Err(error)]) {
+            let live =
+                item.clone().and_then(|item| self.read(item, property).and_then(|own| check(item).map(|()| own)));
+            let Some((history, list)) = self.history.as_ref().zip(item.ok().and_then(|item| self.history_in(item)))
+            else {
+                samples.push(live);
+                continue;
+            };
+
+            let read = |item| history.check_fields(item, [].iter()).and_then(|()| history.read(item, property));
+            let stored = history.by_time(list).unwrap_or_else(|error| vec![Err(error)]);
+            samples.extend(stored.into_iter().map(|item| item.and_then(read)));
+            samples.extend(live.ok().filter(|live| !live.is_empty()).map(Ok));
+        }
+        samples
+    }
+
+    /// The stored readings of a message. A list of anything but objects is an ordinary value.
+    fn history_in<'a>(&self, message: &'a Value) -> Option<&'a Vec<Value>> {
+        self.history.as_ref()?.list_in(message).filter(|list| list.iter().any(Value::is_object))
     }
 
     /// Fails with [`NO_FIELDS`] if a reading has none of the map's fields, nor of `others`.
@@ -187,12 +324,16 @@ impl ValueMap {
     }
 
     /// Reads one reading. `property` is the value of the placeholder `{property}`.
-    pub fn read(&self, item: &Value, property: Option<&str>) -> Result<Sample, String> {
+    fn read(&self, item: &Value, property: Option<&str>) -> Result<Sample, String> {
+        let history = self.history_in(item);
+        let is_history =
+            |value: &Value| value.as_array().zip(history).is_some_and(|(one, other)| std::ptr::eq(one, other));
+
         let mut found = Vec::new();
         for (name, pointer) in &self.reported {
             match (name.as_str(), item.pointer(pointer)) {
                 ("*", Some(Value::Object(members))) => {
-                    let kept = members.iter().filter(|(key, _)| !self.except.contains(key));
+                    let kept = members.iter().filter(|(key, value)| !self.except.contains(key) && !is_history(value));
                     found.extend(kept.map(|(key, value)| (property_name(key), value)));
                 }
                 ("*", Some(_)) => return Err("the payload is not a JSON object".to_owned()),
@@ -240,7 +381,7 @@ impl ValueMap {
             return None;
         }
         let is_listed = || matches!(path.keys(), [name] if self.reported.contains_key(&**name));
-        match value {
+        let converted = match value {
             Value::Null => None,
             Value::String(word) if self.words.contains_key(word) => self.words.get(word).cloned(),
             Value::String(text) if self.validity.is_number(path, is_listed()) => parse_number(text).or_else(|| {
@@ -259,7 +400,21 @@ impl ValueMap {
                 Some(members.iter().filter_map(convert).collect())
             }
             other => Some(other.clone()),
+        }?;
+
+        // The members of an object have been checked.
+        if !converted.is_null()
+            && converted.as_object().is_none_or(Object::is_empty)
+            && let Err(why) = storable::check(path, &converted)
+        {
+            gaps.push(Gap {
+                path: path.clone(),
+                reason: format!("the value is dropped: {why}"),
+                kind: GapKind::Unreadable,
+            });
+            return None;
         }
+        Some(converted)
     }
 }
 

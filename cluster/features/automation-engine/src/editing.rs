@@ -144,6 +144,9 @@ impl Automation {
         if tried.definition.has_messages() {
             self.cell.require(ClusterFeature::MESSAGES).await?;
         }
+        if tried.definition.has_stored_readings() {
+            self.cell.require(ClusterFeature::STORED_READINGS).await?;
+        }
         if matches!(kind, DefinitionKind::Role | DefinitionKind::SignIn) {
             self.cell.require(ClusterFeature::PEOPLE).await?;
         }

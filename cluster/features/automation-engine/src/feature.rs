@@ -107,6 +107,7 @@ impl Feature for Automation {
         ClusterFeature::CHAIN_EXCEPTIONS,
         ClusterFeature::MANAGERS,
         ClusterFeature::LIMITS,
+        ClusterFeature::STORED_READINGS,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

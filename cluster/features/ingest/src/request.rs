@@ -107,12 +107,13 @@ impl Ingest {
 
     /// Hands on the ids whose messages have a property with a binding limit.
     async fn note_unknown(&self, definitions: &Definitions, map: &MessageMap, messages: Vec<(TwinId, String)>) {
-        let is_limited = |message: &str| {
-            let sample = twin_mapping::parse_json(message).and_then(|message| map.values.read(&message, None).ok());
-            sample.is_some_and(|sample| {
-                definitions.limited_properties().any(|path| sample.values.contains_key(&*path.keys()[0]))
-            })
-        };
+        let is_limited =
+            |message: &str| {
+                let message = twin_mapping::parse_message(message.as_bytes()).unwrap_or_default();
+                map.values.samples(&message, None, &|_| Ok(())).into_iter().flatten().any(|sample| {
+                    definitions.limited_properties().any(|path| sample.values.contains_key(&*path.keys()[0]))
+                })
+            };
         let ids: Vec<TwinId> =
             messages.into_iter().filter(|(_, message)| is_limited(message)).map(|(id, _)| id).collect();
 
@@ -164,7 +165,7 @@ impl Ingest {
 
 fn split(map: &MessageMap, body: &[u8], tally: &mut Tally, now: WallTime) -> Result<Pending, IngestError> {
     let mut pending = Pending::new();
-    let Some(whole) = str::from_utf8(body).ok().and_then(twin_mapping::parse_json) else {
+    let Some(whole) = twin_mapping::parse_message(body) else {
         tally.add(None, Ingested::Unreadable("the request's body is not JSON".to_owned()), now);
         return Ok(pending);
     };

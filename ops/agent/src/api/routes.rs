@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio::time::timeout;
 use twin_automation::store::{DeviceAnswer, EditAuthor};
-use twin_core::time_text::parse_time;
+use twin_core::time_text::parse_zoned_time;
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
 
 use super::problem::{Problem, Response, empty, ok, response};
@@ -98,7 +98,7 @@ impl Api {
                 let query = query(&["source", "position", "at"])?;
                 let source = source_position(&query)?;
                 let report = (self.device(id)?, dated(read(body).await?, query.get("at").map(String::as_str))?);
-                self.agent.wait().await.report_patches(vec![report], source).await?;
+                self.agent.wait().await.report_from_program(vec![report], source).await?;
                 return Ok(empty(StatusCode::ACCEPTED));
             }
             _ => query(&[])?,
@@ -186,7 +186,7 @@ impl Api {
                     .await?
                     .into_iter()
                     .map(|report| Ok((self.device(&report.twin)?, dated(report.reported, report.at.as_deref())?)));
-                agent.report_patches(reports.collect::<Result<_, Problem>>()?, None).await?;
+                agent.report_from_program(reports.collect::<Result<_, Problem>>()?, None).await?;
             }
             ("POST", ["v1", "twins", id, "events", name]) => {
                 agent.event(&self.device(id)?, name, &read(body).await?).await?;
@@ -356,8 +356,7 @@ fn flag(query: &Query, name: &str) -> Result<bool, Problem> {
 /// Dates a report by the time that its program gave. A time without an offset is refused: it may be the store's local time.
 fn dated(values: Object, at: Option<&str>) -> Result<ReportPatch, Problem> {
     let parse = |text: &str| {
-        let has_offset = text.get("2026-12-24T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
-        parse_time(text).filter(|_| has_offset).ok_or_else(|| {
+        parse_zoned_time(text).ok_or_else(|| {
             Problem::bad_request(
                 "\"at\" must be a time in RFC 3339, such as 2026-12-24T18:00:00Z; in a query, write + as %2B",
             )

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use serde::Deserialize;
 use serde_json::Value;
 use twin_gateway::TwinId;
+use twin_mapping::Offsets;
 
 use super::block::{Block, blocks};
 use super::register::Register;
 use super::settings::LinkSettings;
-use crate::calibration::Offsets;
 use crate::limits::MODBUS_EVERY;
 use crate::maps::{duration, member};
 use crate::twins::Object;
@@ -101,7 +101,7 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
             return Err(invalid(format!("maxRegisters must be from {widest} to {BLOCK_WIDTH_MAX}, not {width_max}")));
         }
         let mut registers = model.clone();
-        for (property, offset) in &unit.offset {
+        for (property, offset) in &unit.offset.0 {
             let register = registers.iter_mut().find(|register| register.property == *property);
             let register =
                 register.ok_or_else(|| invalid(format!("offset: model {} has no {property}", unit.model)))?;

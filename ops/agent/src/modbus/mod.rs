@@ -4,7 +4,7 @@
 //! - `link` matches responses to requests, whose bytes are in `frame`, on a `line` over TCP or `serial`;
 //! - without I/O, `polls` chooses the next `block` of a unit, `schedule` shares a bus and finds what is offline, `values` decides what to
 //!   report, and `writes` what to write;
-//! - `driver` runs one bus, and `served` declares the availability of the twins.
+//! - `driver` runs one bus, and `served` declares the availability of the twins. A `trial` precedes a new map.
 
 mod block;
 mod decimal;
@@ -21,6 +21,7 @@ mod served;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod validity;
 mod values;
 mod writes;
@@ -30,3 +31,4 @@ pub(crate) use link::Link;
 pub(crate) use map::{Bus, Unit, check_twins, parse_maps};
 pub(crate) use served::ServedTwins;
 pub(crate) use settings::LinkSettings;
+pub(crate) use trial::{Regression, find_regression};

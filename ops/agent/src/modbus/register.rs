@@ -188,7 +188,7 @@ impl Register {
         let mut value = self.convert(words)?;
         self.validity.check(self.bits(words), &value, self.format, self.width)?;
         if let Some(offset) = self.calibration {
-            crate::calibration::calibrate(&mut value, offset);
+            twin_mapping::calibrate(&mut value, offset);
         }
         Ok(value)
     }

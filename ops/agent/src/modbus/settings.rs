@@ -6,7 +6,7 @@ use super::serial::SerialSettings;
 use crate::limits::MODBUS_TIMEOUT;
 use crate::maps::duration;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
     Tcp(String),
     RtuOverTcp(String),

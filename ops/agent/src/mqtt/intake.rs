@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
 use twin_mapping::limits::CLOCK_SKEW;
-use twin_mapping::{NO_FIELDS, Sample, is_unchanged, plausible};
+use twin_mapping::{NO_FIELDS, NOT_READ, Sample, is_unchanged, plausible};
 use twin_mqtt_client::Message;
 
 use super::bridges::Bridges;
@@ -158,7 +158,7 @@ impl<'a> Intake<'a> {
             errors.extend(check_matched(rules, message).err().map(str::to_owned));
             // Several rules may read one notice, and a second birth would count as a restart.
             let mut noticed = Vec::new();
-            let mut is_read = false;
+            let mut readers = 0;
             let live = if arrival.is_early { Delivery::Early } else { Delivery::Live };
             let delivery = if message.is_retained { Delivery::Retained } else { live };
             for rule in rules {
@@ -169,14 +169,14 @@ impl<'a> Intake<'a> {
                     Some(Ok(reading)) if reading.notice.is_some() && noticed.contains(&reading.twin) => {}
                     Some(Ok(reading)) => {
                         noticed.extend(reading.notice.map(|_| reading.twin.clone()));
-                        is_read = true;
+                        readers += 1;
                         let read = ReadMessage { topic: message.topic.clone(), rule, reading, delivery };
                         errors.extend(self.take(twins, &mut batch, read, arrival));
                     }
                 }
             }
             // Several maps may share a topic, each for its own kind of message.
-            errors.retain(|error| !(is_read && error.starts_with(NO_FIELDS)));
+            errors.retain(|error| !(readers > 0 && error.starts_with(NO_FIELDS) || readers > 1 && error == NOT_READ));
             errors.dedup();
             batch.unreadable.extend(errors.into_iter().map(|error| (message.topic.clone(), error)));
         }
@@ -298,7 +298,7 @@ impl<'a> Intake<'a> {
     ) -> Vec<String> {
         let draft = batch.drafts.served(id);
         let own_time = plausible(sample.measured_at(), wall);
-        if own_time.is_some() {
+        if sample.time.is_some() {
             draft.track();
         }
         let device = draft.mqtt.get_or_insert_default();
@@ -329,6 +329,7 @@ impl<'a> Intake<'a> {
             draft.tracking = before.or(draft.tracking.take());
         }
 
+        draft.mqtt.get_or_insert_default().presence.is_stale = own_time.is_some();
         if let Some(patch) = patches.last_mut().filter(|patch| patch.is_current()) {
             let covering: Vec<&Rule> = self.rules.iter().filter(|rule| rule.binding(id, draft).is_some()).collect();
             let reporting = |path: &Path| {
@@ -344,7 +345,7 @@ impl<'a> Intake<'a> {
             let ends_will = own_time.is_none() || !may_be_cached && age <= CLOCK_SKEW;
             let device = draft.mqtt.get_or_insert_default();
             device.unknown.note_expired(patch);
-            if device.presence.hear(age, ends_will) {
+            if device.presence.hear(ends_will) {
                 batch.note_return(twins, id, now);
             }
         }

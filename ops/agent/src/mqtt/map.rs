@@ -6,12 +6,11 @@ use mqtt_proto::TopicFilter;
 use serde::Deserialize;
 use serde_json::Value;
 use twin_gateway::TwinId;
-use twin_mapping::{NetworkServer, Template, ValueMap, check_pointer, check_property};
+use twin_mapping::{NetworkServer, Offsets, Template, ValueMap, check_pointer, check_property};
 
 use super::bridges::Bridge;
 use super::rule::Rule;
 use super::topic::TopicPattern;
-use crate::calibration::Offsets;
 use crate::maps::member;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::Object;
@@ -175,7 +174,7 @@ fn rule(map: &str, index: usize, (body, values): (MapBody, ValueMap), site: &str
             return Err(format!(
                 "{property} has a command, but is missing from `reported`: add it there, so that the device can confirm a new value"
             ));
-        } else if body.offsets.values().any(|offsets| offsets.contains_key(property)) {
+        } else if body.offsets.values().any(|offsets| offsets.0.contains_key(property)) {
             return Err(format!("{property} takes no offset, because it has a command"));
         }
         commands.insert(property.clone(), command);

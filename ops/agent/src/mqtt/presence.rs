@@ -37,6 +37,8 @@ pub(super) struct Presence {
     #[serde(skip)]
     pub(super) settings: Settings,
     is_heard: bool,
+    /// The latest readings were late ones or repeats, so the device does not count as heard.
+    pub(super) is_stale: bool,
     /// Whether the latest notice said online.
     notice: Option<bool>,
     /// Set from a will or an offline notice until the device is back: the time left before it counts.
@@ -48,11 +50,12 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    /// Takes evidence of the given age. Returns whether the device has returned.
-    pub(super) fn hear(&mut self, age: Duration, ends_will: bool) -> bool {
+    /// Takes a new reading, whatever the device's clock says. Returns whether the device has returned.
+    pub(super) fn hear(&mut self, ends_will: bool) -> bool {
         let was_offline = self.is_offline();
-        self.quiet = if self.is_heard { self.quiet.min(age) } else { age };
+        self.quiet = Duration::ZERO;
         self.is_heard = true;
+        self.is_stale = false;
         self.will.take_if(|_| ends_will);
         was_offline && !self.is_offline()
     }
@@ -114,6 +117,8 @@ impl Presence {
                 Some(_) => "its bridge reports the device as offline",
                 None => "the device has disconnected from the MQTT broker, which has published its will",
             })
+        } else if self.is_silent() && self.is_stale {
+            Availability::offline(&self.settings.expect.stale_reason())
         } else if self.is_silent() {
             Availability::offline(&self.settings.expect.offline_reason())
         } else if let Some(outage) = outage {

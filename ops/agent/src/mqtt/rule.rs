@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use twin_gateway::TwinId;
-use twin_mapping::{Sample, Template, ValueMap, id_part, is_online, parse_json};
+use twin_mapping::{Offsets, Sample, Template, ValueMap, id_part, is_online, parse_message};
 use twin_mqtt_client::Message;
 
 use super::bridges::Bridge;
 use super::topic::TopicPattern;
-use crate::calibration::{Offsets, calibrate};
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{LocalTwin, Object, Placeholders, is_same};
 
@@ -57,7 +56,7 @@ pub(crate) struct Rule {
     /// The properties that are written whenever they differ.
     pub(super) enforce: TwinPatterns,
     /// By twin id.
-    pub(super) offsets: BTreeMap<String, Offsets>,
+    pub(crate) offsets: BTreeMap<String, Offsets>,
 }
 
 /// What a message says about a twin.
@@ -92,6 +91,15 @@ impl Rule {
         self.commands.values().map(Template::prefix)
     }
 
+    /// Leaves the stored readings of a map to another one that reads the same list of the same topic, as released maps did.
+    pub(crate) fn share_lists(rules: &mut [Self]) {
+        let others: Vec<_> = rules.iter().map(|rule| (rule.topic.as_str().to_owned(), rule.values.clone())).collect();
+        for rule in rules {
+            let same_topic = others.iter().filter(|(topic, _)| topic == rule.topic.as_str());
+            same_topic.for_each(|(_, other)| rule.values.leave_history_to(other));
+        }
+    }
+
     /// The twin of a rule that serves only one.
     pub(super) fn fixed_twin(&self) -> Option<TwinId> {
         self.twin_of(&Placeholders::new()).ok()
@@ -117,14 +125,16 @@ impl Rule {
     /// Reads a message; `None`: it is not for this rule. The error says why it is unreadable.
     pub(crate) fn read(&self, message: &Message) -> Option<Result<Reading, String>> {
         let mut placeholders = self.matches(&message.topic)?;
-        let text = match &message.payload {
-            None => Err("the payload is too large"),
+        let payload = match &message.payload {
+            None => Err("the payload is too large".to_owned()),
             // An empty payload only clears a retained message.
             Some(bytes) if bytes.is_empty() => return None,
-            Some(bytes) => std::str::from_utf8(bytes).map(str::trim).map_err(|_| "the payload is not UTF-8"),
+            Some(bytes) => self.parse(bytes),
         };
-        let payload = text.map_err(str::to_owned).and_then(|text| self.parse(text));
-        let member = |pointer: &str| payload.as_ref().ok()?.pointer(pointer);
+        let member = |pointer: &str| {
+            let whole = payload.as_ref().ok()?;
+            whole.pointer(pointer).or_else(|| whole.as_array().filter(|list| list.len() == 1)?[0].pointer(pointer))
+        };
         if self
             .restart
             .iter()
@@ -164,9 +174,12 @@ impl Rule {
             Ok(payload) => self.extract(&mut reading, &payload, message.is_retained),
             Err(error) => self.extract_unreadable(&mut reading, error),
         };
-        for (property, offset) in self.offsets.get(reading.twin.as_str()).into_iter().flatten() {
-            let samples = reading.earlier.iter_mut().chain([&mut reading.sample]);
-            samples.filter_map(|sample| sample.values.get_mut(property)).for_each(|value| calibrate(value, *offset));
+        if let Some(offsets) = self.offsets.get(reading.twin.as_str()) {
+            reading
+                .earlier
+                .iter_mut()
+                .chain([&mut reading.sample])
+                .for_each(|sample| offsets.apply(&mut sample.values));
         }
         if self.is_tentative && reading.notice.is_none() {
             return None;
@@ -187,7 +200,7 @@ impl Rule {
     ) -> Option<(String, String)> {
         let offsets = self.twin_of(placeholders).ok().and_then(|twin| self.offsets.get(twin.as_str()));
         // The device could never confirm a value that has an offset.
-        let is_known = offsets.is_none_or(|offsets| !offsets.contains_key(property))
+        let is_known = offsets.is_none_or(|offsets| !offsets.0.contains_key(property))
             && reported.contains_key(property)
             && !property.contains(['/', '+', '#']);
         let topic = self.commands.get(property).or_else(|| self.commands.get("*").filter(|_| is_known))?;
@@ -206,16 +219,18 @@ impl Rule {
         self.twin.twin_id(|name| placeholders.get(name).cloned())
     }
 
-    fn parse(&self, text: &str) -> Result<Value, String> {
+    fn parse(&self, bytes: &[u8]) -> Result<Value, String> {
+        let text = String::from_utf8_lossy(bytes);
+        let text = text.trim();
         if self.values.meaning(text).is_some() {
             return Ok(text.into());
         }
+
         let is_notice = || self.values.reported.keys().eq([ONLINE]) && is_online(&text.into()).is_some();
-        parse_json(text).or_else(|| (self.takes_text || is_notice()).then(|| text.into())).ok_or_else(|| {
-            format!(
-                "the payload {:?} is neither JSON nor one of the values listed in the MQTT map",
-                text.chars().take(40).collect::<String>()
-            )
+        let is_text = || str::from_utf8(bytes).is_ok() && (self.takes_text || is_notice());
+        parse_message(bytes).or_else(|| is_text().then(|| text.into())).ok_or_else(|| {
+            let start: String = text.chars().take(40).collect();
+            format!("the payload {start:?} is neither JSON nor one of the values listed in the MQTT map")
         })
     }
 
@@ -229,18 +244,18 @@ impl Rule {
         reading.events = self.events.iter().filter(|_| !is_retained).filter_map(event).collect();
         // Zigbee2MQTT 1 sends the bare word by default, and Zigbee2MQTT 2 an object.
         let is_bare_notice = self.values.reported.keys().eq([ONLINE]) && payload.is_string();
-        let read = |item: &Value| {
-            if is_bare_notice {
-                return Ok(self.values.sample_of(vec![(ONLINE.to_owned(), item)]));
-            }
-            let sample = self.values.read(item, property)?;
-            if self.preset.is_none() {
-                self.values.check_fields(item, self.events.values())?;
-            }
-            Ok(sample)
+        let check = |item: &Value| match self.preset {
+            None => self.values.check_fields(item, self.events.values()),
+            Some(_) => Ok(()),
         };
-        for item in self.values.items(payload)? {
-            match item.and_then(read) {
+        let samples = if is_bare_notice {
+            vec![Ok(self.values.sample_of(vec![(ONLINE.to_owned(), payload)]))]
+        } else {
+            self.values.samples(payload, property, &check)
+        };
+
+        for sample in samples {
+            match sample {
                 Ok(sample) => reading.earlier.push(sample),
                 Err(error) => reading.errors.push(error),
             }

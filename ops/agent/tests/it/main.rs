@@ -7,6 +7,8 @@ mod chain;
 mod content;
 mod declaring;
 mod drivers;
+mod everyday;
+mod example_chain;
 mod examples;
 mod fleet;
 mod installers;

@@ -18,6 +18,10 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn start() -> Option<Self> {
+        Self::with_units(&["3"])
+    }
+
+    pub(crate) fn with_units(units: &[&str]) -> Option<Self> {
         let python =
             std::env::var_os("TWINMESH_MODBUS_PYTHON").filter(|_| Command::new("mbpoll").arg("-V").output().is_ok());
         let Some(python) = python else {
@@ -26,7 +30,7 @@ impl Server {
         };
         let (script, port) =
             (concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/modbus_server.py"), free_port().to_string());
-        let mut process = Process::start(Command::new(python).args([script, &port]));
+        let mut process = Process::start(Command::new(python).args([script, &port]).args(units));
         Some(Self { serial: process.line(), _process: process, port })
     }
 

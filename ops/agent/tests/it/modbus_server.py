@@ -1,4 +1,4 @@
-"""A pymodbus server with unit 3, by TCP on the port argv[1], and by RTU on a pseudo-terminal whose path it prints."""
+"""A pymodbus server with the units argv[2:], by TCP on the port argv[1], and by RTU on a pseudo-terminal whose path it prints."""
 import asyncio, os, struct, sys, tty
 
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
@@ -10,11 +10,15 @@ def words(layout, *values):
     return list(struct.unpack(f">{len(packed) // 2}H", packed))
 
 
-def device():
+def device(unit):
     bits = lambda: [SimData(0, values=[True] + [False] * 15, datatype=DataType.BITS)]
     registers = lambda values: [SimData(0, values=values, datatype=DataType.REGISTERS)]
     inputs = words("hHiIf", -185, 65535, -70000, 2000000000, 230.1) + words("f", 12.5)[::-1] + words("f", float("nan"))
-    return SimDevice(3, simdata=(bits(), bits(), registers([40, 0]), registers(inputs)))
+    return SimDevice(int(unit), simdata=(bits(), bits(), registers([40, 0]), registers(inputs)))
+
+
+def devices():
+    return [device(unit) for unit in sys.argv[2:]]
 
 
 async def main():
@@ -22,8 +26,8 @@ async def main():
     for port, source, target in (server_port, server_end, client_end), (client_port, client_end, server_end):
         tty.setraw(port)
         asyncio.get_running_loop().add_reader(source, lambda s, t: os.write(t, os.read(s, 512)), source, target)
-    await ModbusTcpServer(device(), address=("127.0.0.1", int(sys.argv[1]))).serve_forever(background=True)
-    await ModbusSerialServer(device(), port=os.ttyname(server_port)).serve_forever(background=True)
+    await ModbusTcpServer(devices(), address=("127.0.0.1", int(sys.argv[1]))).serve_forever(background=True)
+    await ModbusSerialServer(devices(), port=os.ttyname(server_port)).serve_forever(background=True)
     print(os.ttyname(client_port), flush=True)
     await asyncio.Event().wait()
 

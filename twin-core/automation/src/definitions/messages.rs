@@ -49,6 +49,7 @@ impl MessageMap {
     /// The twin of a message by HTTP. A pointer is looked up in the message, and then in the request's whole body.
     pub fn twin_of(&self, message: &serde_json::Value, whole: &serde_json::Value) -> Result<TwinId, String> {
         let pattern = self.twin.as_ref().ok_or("the template's messages have no `twin`")?;
+        let whole = whole.as_array().filter(|list| list.len() == 1).map_or(whole, |list| &list[0]);
         pattern.twin_id(|pointer| id_part(message.pointer(pointer).or_else(|| whole.pointer(pointer))?))
     }
 }
@@ -69,6 +70,12 @@ fn twin_pattern(text: &str) -> Result<Template, String> {
 }
 
 impl StoredDefinition {
+    /// Is this a template whose `messages` have `history`, which an earlier release cannot parse?
+    pub fn has_stored_readings(&self) -> bool {
+        let messages = self.body.as_object().and_then(|members| members.get("messages")?.as_object());
+        messages.is_some_and(|members| members.contains_key("history"))
+    }
+
     /// Is this a template with `messages`, which an earlier release cannot parse?
     pub fn has_messages(&self) -> bool {
         self.kind == DefinitionKind::Template

@@ -253,6 +253,12 @@ impl Definitions {
         values
     }
 
+    /// The templates that select a twin with these tags.
+    pub fn templates_of(&self, id: &TwinId, site: &SiteId, tags: &Members) -> Vec<&DefinitionName> {
+        let twin = draft(id, site, tags);
+        self.templates.iter().filter(|template| template.selects(&twin)).map(|template| &template.name).collect()
+    }
+
     /// Checks a new twin that has only these values against the filters.
     pub fn check_initial_values(&self, id: &TwinId, site: &SiteId, values: &InitialValues) -> Result<(), Refusal> {
         let twin = draft_with(id, site, &values.tags, Some(Value::Object(values.desired.clone())));

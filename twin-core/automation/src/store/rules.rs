@@ -131,6 +131,11 @@ impl StoreTwin {
         })
     }
 
+    /// Does a report have a value that a rule reads?
+    pub fn reads(&self, site: &StoreSite, patch: &Value) -> bool {
+        !self.read_values(site, patch).is_empty()
+    }
+
     /// Gives newly assigned rules the values that were heard before the assignment arrived. Values that a rule already has are kept.
     pub fn hear_earlier(&mut self, site: &StoreSite, reported: &Value) {
         for (path, value) in self.read_values(site, reported) {

@@ -3,11 +3,15 @@
 //! **Invariant:** a late reading changes no property, and neither ends nor moves a rule's own phase. A past warm spell still spoils goods, so
 //! late readings have a phase of their own, whose start opens an alarm that ends at once.
 
+use std::cell::LazyCell;
+
 use twin_core::numbers::WallTime;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::report::PackedReport;
 use twin_core::twin::{HookedTurn, Twin};
 use twin_core::value::Value;
+use twin_mapping::clock_path;
+use twin_mapping::limits::DOUBTFUL_RECOVERY_MS;
 
 use super::turn::{Report, Turn};
 use crate::agenda::{Agenda, HistoryState};
@@ -19,37 +23,58 @@ use crate::limits::{HISTORY_GAP_MS, HISTORY_QUIET_MS, LATE_READING_MS};
 use crate::phase::{PhaseStep, RulePhase};
 use crate::time::SiteTime;
 
-/// Makes history of a report that would end an alarm, and is no evidence that its cause is gone.
+/// Makes history of a report that would end an alarm, and is no evidence that its cause is gone. Returns the agenda's
+/// `recoveries` after the report, if they change.
 ///
-/// A new box, or one of an earlier release, knows no newest time, so a report from well before the alarm is history too. A redated report
-/// may be a resent one, and ends only an alarm that such reports have opened.
+/// A new box, or one of an earlier release, knows no newest time, so a report from well before the alarm is history too. A
+/// redated report may be a resent one, and ends an alarm only once such reports have arrived for a while.
 pub(super) fn guard_alarms(
     report: &mut PackedReport,
     hooked: &HookedTurn<'_>,
     definitions: &Definitions,
     agenda: &Agenda,
-) {
+) -> Option<Vec<(u64, WallTime)>> {
     let provenance = report.provenance();
     let is_redated = provenance.origin == ReportOrigin::Redated;
-    if !is_redated && (provenance.origin != ReportOrigin::Device || provenance.age_ms <= LATE_READING_MS) {
-        return;
+    let is_late = provenance.age_ms > LATE_READING_MS;
+    if !is_redated && (provenance.origin != ReportOrigin::Device || !is_late && agenda.recoveries.is_empty()) {
+        return None;
     }
+
+    let twin = hooked.twin();
     let measured_at = hooked.now().minus_ms(provenance.age_ms);
-    let is_guarded = |(alarm, rule): &(&Alarm, &Rule)| {
-        // A backlog is not older than the reading that started the rule. A box ends its store rules itself, and is overtaken by their firings.
-        let started_at = alarm.opened_at.minus_ms(for_ms(rule) + LATE_READING_MS);
-        let is_older = !rule.runs_in_store && measured_at < started_at.min(hooked.twin().heard_at());
-        if is_redated { !alarm.is_approximate } else { is_older }
-    };
-    let open = agenda.alarms.iter().filter(|alarm| alarm.is_open() && alarm.source == AlarmSource::Rule);
-    let rule_of = |alarm: &Alarm| definitions.rules.iter().find(|rule| rule.name.as_str() == alarm.name);
-    let mut guarded = open.filter_map(|alarm| Some((alarm, rule_of(alarm)?))).filter(is_guarded).peekable();
-    let Some(after) = guarded.peek().and_then(|_| hooked.twin_with(report).ok()) else { return };
-    let active = RulePhase::of_store(true, false);
-    let ends = |rule: &Rule, twin: &Twin| rule.conditions(TwinFields::Live(twin), &active).ends;
-    if guarded.any(|(_, rule)| ends(rule, &after) && !ends(rule, hooked.twin())) {
+    let after = LazyCell::new(|| hooked.twin_with(report).ok());
+    let ends = |rule: &Rule, twin| rule.conditions(TwinFields::Live(twin), &RulePhase::of_store(true, false)).ends;
+    let has_clock_fault =
+        || twin.availability().is_some_and(|stored| stored.declared.unknown.iter().any(|one| one.path == clock_path()));
+
+    let mut recoveries = Vec::new();
+    let mut is_history = false;
+    for alarm in agenda.alarms.iter().filter(|alarm| alarm.is_open() && alarm.source == AlarmSource::Rule) {
+        let Some(rule) = definitions.rules.iter().find(|rule| rule.name.as_str() == alarm.name) else { continue };
+        let running = agenda.recoveries.iter().find(|(number, _)| *number == alarm.number);
+        let would_end = || after.as_ref().is_some_and(|after| ends(rule, after) && !ends(rule, twin));
+
+        if !rule.reads_any(report) {
+            recoveries.extend(running.copied());
+        } else if !is_redated {
+            // A backlog is not older than the reading that started the rule. A box ends its store rules itself, and is overtaken by their firings.
+            let started_at = alarm.opened_at.minus_ms(for_ms(rule) + LATE_READING_MS);
+            is_history |=
+                is_late && !rule.runs_in_store && measured_at < started_at.min(twin.heard_at()) && would_end();
+        } else if would_end() {
+            let since = running.map_or(measured_at, |(_, since)| *since);
+            recoveries.push((alarm.number, since));
+            // Readable times that are set back may be those of a probe that resends its memory at its usual pace.
+            let may_end = alarm.is_approximate || has_clock_fault();
+            is_history |= !may_end || measured_at.minus_ms(DOUBTFUL_RECOVERY_MS) < since;
+        }
+    }
+
+    if is_history {
         *report = report.clone().with_provenance(Provenance { origin: ReportOrigin::History, ..provenance });
     }
+    (recoveries != agenda.recoveries).then_some(recoveries)
 }
 
 const fn for_ms(rule: &Rule) -> u64 {

@@ -2,6 +2,8 @@
 //!
 //! **Invariant:** the message's event and its reports are one commit. A message that the map cannot read is still published, and is counted.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize as _;
 use twin_core::availability::{UnknownValue, clipped, is_declarable};
 use twin_core::command::TwinCommand;
@@ -14,12 +16,15 @@ use twin_core::payload::Payload;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::report::PackedReport;
 use twin_core::value::Value;
-use twin_mapping::{Arrival, Object, ReportPatch, Sample, ValueMap, parse_json, plausible};
+use twin_mapping::{
+    Arrival, Object, Offsets, ReportPatch, Sample, ValueMap, clock_path, is_unchanged, parse_message, plausible,
+};
 
 use super::history::guard_alarms;
 use super::turn::{Report, Turn};
 use super::watch::precision_ms;
 use crate::agenda::DeviceWatch;
+use crate::definitions::APPLIED_TAG;
 use crate::fields::TwinFields;
 use crate::limits::{BLOCK_BYTES, MESSAGE_BYTES_MAX, MESSAGE_EFFECTS_BYTES, READING_ROW_BYTES};
 
@@ -48,10 +53,9 @@ impl Message {
         if payload.len() > MESSAGE_BYTES_MAX {
             return Some(Err(format!("the message has more than {MESSAGE_BYTES_MAX} bytes")));
         }
-        let Some(mut whole) = parse_json(&payload.to_text()) else {
-            return Some(Err("the message is not JSON".to_owned()));
-        };
-        // A plain MQTT client's payload is the body. Others have it beside the message's properties.
+        let not_json = || "the message is not JSON".to_owned();
+        let Some(mut whole) = parse_message(payload.to_text().as_bytes()) else { return Some(Err(not_json())) };
+        // A plain MQTT client's payload is the body, if a value can hold it. Others have it beside the message's properties.
         if !matches!(payload, Payload::Text(_)) {
             return Some(Ok(Self { body: whole, component: None }));
         }
@@ -59,24 +63,24 @@ impl Message {
         if whole.pointer("/properties/iothub-MessageType").is_some_and(|kind| kind == "Will") {
             return None;
         }
+
         let component = whole.pointer("/system/sub").and_then(serde_json::Value::as_str).map(str::to_owned);
         let body = match whole.get_mut("body").map(serde_json::Value::take) {
-            Some(serde_json::Value::String(text)) => parse_json(&text).unwrap_or_else(|| text.into()),
-            Some(body) => body,
-            None => return Some(Err("the message is not JSON".to_owned())),
+            Some(serde_json::Value::String(text)) => parse_message(text.as_bytes()).or_else(|| Some(text.into())),
+            Some(body) => Some(body),
+            None => whole["bodyBase64"].as_str().and_then(|text| parse_message(&STANDARD.decode(text).ok()?)),
         };
-        Some(Ok(Self { body, component }))
+        Some(body.map(|body| Self { body, component }).ok_or_else(not_json))
     }
 
     /// The readings, oldest first.
-    fn samples(&self, map: &ValueMap, errors: &mut Vec<String>) -> Vec<Sample> {
-        let read = |item| {
-            map.check_fields(item, [].iter())?;
-            let sample = map.read(item, None)?;
-            Ok(if let Some(name) = &self.component { sample.below(name) } else { sample })
+    fn samples(&self, map: &ValueMap, offsets: &Offsets, errors: &mut Vec<String>) -> Vec<Sample> {
+        let complete = |mut sample: Sample| {
+            offsets.apply(&mut sample.values);
+            if let Some(name) = &self.component { sample.below(name) } else { sample }
         };
-        let items = map.items(&self.body).unwrap_or_else(|error| vec![Err(error)]);
-        items.into_iter().filter_map(|item| item.and_then(read).map_err(|error| errors.push(error)).ok()).collect()
+        let samples = map.samples(&self.body, None, &|item| map.check_fields(item, [].iter()));
+        samples.into_iter().filter_map(|sample| sample.map(complete).map_err(|error| errors.push(error)).ok()).collect()
     }
 }
 
@@ -90,32 +94,49 @@ impl<'t> Turn<'t, '_> {
         Some(&self.definitions.templates[self.selection.messages?].messages.as_ref()?.values)
     }
 
-    /// Applies a message's readings. Returns the age of the newest current one, and why the last unreadable part is so.
-    pub(super) fn take_device_message(&mut self, message: Result<Message, String>) -> (Option<u64>, Option<String>) {
-        let Some(map) = self.message_map() else { return (None, None) };
+    /// Applies a message's readings. Returns whether the device counts as heard, and why the last unreadable part is so.
+    ///
+    /// A device is heard when a new reading arrives, whatever its clock says.
+    pub(super) fn take_device_message(&mut self, message: Result<Message, String>) -> (bool, Option<String>) {
+        let Some(map) = self.message_map() else { return (false, None) };
         let mut watch = self.device_watch();
         let mut errors = Vec::new();
         let message = message.map_err(|error| errors.push(error));
-        let mut samples = message.map(|message| message.samples(map, &mut errors)).unwrap_or_default();
+        let mut samples = message.map(|message| message.samples(map, &self.offsets(), &mut errors)).unwrap_or_default();
+
         let surplus = samples.len() - self.readings_that_fit(&samples);
         let too_many = "the list has more readings than one message can store: send shorter lists";
         errors.extend(samples.drain(..surplus).map(|_| too_many.to_owned()));
-        let mut heard_age_ms = None;
+
+        let mut is_heard = false;
         for sample in samples {
-            for patch in self.patches_of(map, sample, &mut watch, &mut errors) {
+            let cache = self.reported_values();
+            let is_repeat = sample.measured_at().is_some_and(|at| watch.freshness.has_reading(at))
+                && is_unchanged(&sample.values, &cache);
+
+            for patch in self.patches_of(map, sample, &cache, &mut watch, &mut errors) {
                 match self.apply_patch(&patch) {
-                    Ok(age_ms) => heard_age_ms = age_ms.or(heard_age_ms),
+                    Ok(()) => is_heard |= patch.is_current() && !is_repeat,
                     Err(error) => errors.push(error),
                 }
             }
+            watch.is_stale = !is_heard;
         }
+
         watch.unreadable += errors.len() as u64;
         let error = errors.pop().map(|error| clipped(&error, AVAILABILITY_REASON_BYTES_MAX));
         if let Some(error) = &error {
             watch.last_error = Some((self.hooked.now(), error.clone()));
         }
         self.store_watch(watch);
-        (heard_age_ms, error)
+        (is_heard, error)
+    }
+
+    /// The offsets that the device's row in a folder gives it.
+    fn offsets(&self) -> Offsets {
+        let stored = self.hooked.twin().tags().and_then(|tags| tags.get(&Path::from_keys([APPLIED_TAG, "offset"])));
+        let members = stored.iter().filter_map(Value::as_object).flatten();
+        Offsets(members.filter_map(|(property, offset)| Some((property.to_string(), offset.as_f64()?))).collect())
     }
 
     /// Notes the values that a device has reported itself, beside its messages. If it `is_heard` by that, others may expire.
@@ -149,20 +170,17 @@ impl<'t> Turn<'t, '_> {
         &self,
         map: &ValueMap,
         sample: Sample,
+        cache: &Object,
         watch: &mut DeviceWatch,
         errors: &mut Vec<String>,
     ) -> Vec<ReportPatch> {
-        let cache = self.reported_values();
         // Without `time` no reading is late, so no time of arrival is stored.
         let wall = if map.has_time() { self.hooked.now() } else { WallTime::default() };
         let arrival = Arrival { wall, listened_ms: self.listened_ms(map) };
-        let is_time_unreadable = matches!(sample.time, Some(Err(_)));
-        let (mut patches, problems) = watch.unknown.weigh(map, sample, &cache, Some((&mut watch.freshness, arrival)));
+        let (mut patches, problems) = watch.unknown.weigh(map, sample, cache, Some((&mut watch.freshness, arrival)));
         errors.extend(problems);
-        // The reading may be an old one.
-        patches.iter_mut().filter(|_| is_time_unreadable).for_each(|patch| patch.origin = ReportOrigin::Redated);
         if let Some(patch) = patches.last_mut() {
-            self.expire_values(map, patch, watch, &cache);
+            self.expire_values(map, patch, watch, cache);
         }
         patches
     }
@@ -192,15 +210,19 @@ impl<'t> Turn<'t, '_> {
         watch.unknown.note_expired(patch);
     }
 
-    /// Applies a patch as a gateway's report. Returns its age if it is current.
-    fn apply_patch(&mut self, patch: &ReportPatch) -> Result<Option<u64>, String> {
+    /// Applies a patch as a gateway's report.
+    fn apply_patch(&mut self, patch: &ReportPatch) -> Result<(), String> {
+        self.follow_clock(patch);
         let now = self.hooked.now();
         let age_ms = plausible(patch.measured_at, now).map_or(0, |at| (now.get() - at.get()).max(0).cast_unsigned());
         let provenance =
             Provenance { age_ms, is_approximate: patch.origin == ReportOrigin::Redated, origin: patch.origin };
         let values = Value::deserialize(&patch.values).map_err(|error| error.to_string())?;
         let mut ops = PackedReport::from(&ops_of_patch(values)[..]).with_provenance(provenance);
-        guard_alarms(&mut ops, self.hooked, self.definitions, self.agenda);
+        if let Some(recoveries) = guard_alarms(&mut ops, self.hooked, self.definitions, self.agenda) {
+            self.edit().recoveries = recoveries;
+        }
+
         self.is_approximate = provenance.is_approximate;
         if ops.provenance().origin == ReportOrigin::History {
             self.hooked.twin_with(&ops).map_err(|refusal| refusal.to_string())?;
@@ -220,7 +242,22 @@ impl<'t> Turn<'t, '_> {
             self.evaluate_rules(Some(age_ms));
         }
         self.is_approximate = false;
-        Ok(patch.is_current().then_some(age_ms))
+        Ok(())
+    }
+
+    /// Shows a fault of the device's clock, until a current reading has none.
+    fn follow_clock(&mut self, patch: &ReportPatch) {
+        let mut declared = self.declared();
+        let shown = declared.unknown.iter().position(|value| value.path == clock_path());
+
+        match (patch.unknown.iter().find(|(path, _)| *path == clock_path()), shown) {
+            (Some((path, reason)), None) if declared.unknown.len() < UNKNOWN_VALUES_MAX => {
+                declared.unknown.push(UnknownValue::new(path.clone(), reason, false));
+            }
+            (None, Some(at)) if patch.origin == ReportOrigin::Device => drop(declared.unknown.remove(at)),
+            _ => return,
+        }
+        self.hooked.declare(declared);
     }
 
     /// Adds a patch's unknown values to the device's availability. The cluster raises `sensor-fault` for those that a rule or series reads.

@@ -6,7 +6,7 @@
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
-use twin_core::time_text::parse_time;
+use twin_core::time_text::{epoch_time, parse_zoned_time};
 use twin_core::view::Scalar;
 
 use super::availability::is_polled;
@@ -172,12 +172,8 @@ impl<'t> Turn<'t, '_> {
     }
 }
 
-/// Reads RFC 3339 text or Unix seconds. `None` also for a time without a zone, which may be local, and for one from a wrong clock.
+/// Reads ISO 8601, or a number since 1970. `None` also for a time without a zone, which may be local, and for one from a wrong clock.
 fn timestamp(value: Scalar<'_>, now: WallTime) -> Option<WallTime> {
-    let has_zone = |text: &str| text.get("2026-12-24T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
-    let time = match value {
-        Scalar::Text(text) => parse_time(text).filter(|_| has_zone(text))?,
-        value => WallTime::new((number(value)? * 1000.0).round() as i64),
-    };
+    let time = if let Scalar::Text(text) = value { parse_zoned_time(text)? } else { epoch_time(number(value)?) };
     (READING_TIME_MIN..=now.plus(READING_AHEAD_MAX)).contains(&time).then_some(time)
 }

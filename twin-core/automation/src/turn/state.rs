@@ -15,7 +15,7 @@ use twin_core::report::PackedReport;
 use twin_core::rows::RowKind;
 use twin_core::section::SectionKind;
 use twin_core::twin::{HookedTurn, Twin, WriteCheck};
-use twin_core::value::Members;
+use twin_core::value::{Members, Value};
 use twin_core::will::{WillChange, WillMessage};
 
 use super::adjustments;
@@ -119,8 +119,7 @@ impl TwinAutomation {
         } else if twin.gateway().is_some() || twin.is_direct() {
             return Err(unknown("the twin's device has a gateway, or connects by MQTT"));
         }
-        let body =
-            JsonText::parse(body.as_bytes(), "message").map_err(|error| Ingested::Unreadable(error.to_string()))?;
+        let body = JsonText::parse(body.as_bytes(), "message").unwrap_or_else(|_| (&Value::from(body)).into());
         let payload = Payload::Text(JsonText::object([("body", body)]));
         Ok(TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload })
     }
@@ -146,6 +145,7 @@ impl TwinAutomation {
         let author = is_recorded.then(|| author_of(&command).cloned()).flatten();
         let mut command = self.without_retained_rule_values(command);
         let mut is_late = false;
+        let mut recoveries = None;
         if let TwinCommand::Report { report, .. } = &mut command {
             let provenance = report.provenance();
             let later = self.later_departures(hooked, provenance.age_ms, environment);
@@ -154,7 +154,7 @@ impl TwinAutomation {
             if later.is_some_and(|later| later.has_deletion) && provenance.origin != ReportOrigin::Retained {
                 *report = report.clone().with_provenance(Provenance { origin: ReportOrigin::History, ..provenance });
             }
-            guard_alarms(report, hooked, &self.definitions, &self.agenda);
+            recoveries = guard_alarms(report, hooked, &self.definitions, &self.agenda);
         }
         let cause = self.cause_of(&command, hooked.twin());
         let outbox = matches!(command, TwinCommand::Attach { .. }).then(|| hooked.twin().outbox());
@@ -201,6 +201,9 @@ impl TwinAutomation {
         let site = site.clone();
         let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
         turn.in_tenure_at = self.in_tenure_at;
+        if let Some(recoveries) = recoveries {
+            turn.edit().recoveries = recoveries;
+        }
         turn.effects.removal = removal.map(Box::new);
         turn.effects.adjustment = adjustment.map(Box::new);
         if let Some(departure) = departure {

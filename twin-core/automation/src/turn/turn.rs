@@ -177,7 +177,9 @@ impl<'t, 'h> Turn<'t, 'h> {
         self.watch_silence(cause.evidence_age_ms);
         let mut unreadable = None;
         if let Some(message) = cause.message {
-            (heard_age_ms, unreadable) = self.take_device_message(*message);
+            let is_heard;
+            (is_heard, unreadable) = self.take_device_message(*message);
+            heard_age_ms = is_heard.then_some(0);
         }
         let own = self.watch_device(heard_age_ms).then(DeclaredTimes::default);
         self.watch_availability(cause.declared.or(own), cause.evidence_age_ms);

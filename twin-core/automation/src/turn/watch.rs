@@ -6,7 +6,7 @@
 use twin_core::availability::{AvailabilityState, DeviceAvailability, WITHOUT_CONNECTION};
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
-use twin_mapping::Within;
+use twin_mapping::{Within, clock_path};
 
 use super::availability::is_polled;
 use super::messages::is_mapped;
@@ -54,7 +54,8 @@ impl Turn<'_, '_> {
             let is_missing = twin.scalar(SectionKind::Reported, &value.path).is_none();
             is_missing
                 && map.is_some_and(|map| {
-                    if value.is_expired { is_expected(&value.path) } else { is_mapped(map, &value.path) }
+                    let is_read = || is_mapped(map, &value.path) || value.path == clock_path();
+                    if value.is_expired { is_expected(&value.path) } else { is_read() }
                 })
         });
 
@@ -70,6 +71,7 @@ impl Turn<'_, '_> {
         watch.heard_until = watch.heard_until.min(self.now().plus(precision_ms(&within)));
         let due = within.ms().map(|ms| watch.heard_until.plus(ms));
         let hint = if watch.unreadable > 0 { " that could be read; see `twinctl messages twin`" } else { "" };
+        let is_stale = watch.is_stale;
         self.store_watch(watch);
         if heard_at.is_some() && (is_silent || !is_direct) {
             let reason = if is_direct { "" } else { WITHOUT_CONNECTION };
@@ -78,7 +80,8 @@ impl Turn<'_, '_> {
         match due.filter(|_| !declared.is_offline()) {
             Some(due) if due > self.now() => self.wake_at(due),
             Some(_) => {
-                declared = with_state(declared, Some(AvailabilityState::Offline), &(within.offline_reason() + hint));
+                let reason = if is_stale { within.stale_reason() } else { within.offline_reason() + hint };
+                declared = with_state(declared, Some(AvailabilityState::Offline), &reason);
             }
             None => {}
         }

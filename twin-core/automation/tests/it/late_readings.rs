@@ -119,13 +119,20 @@ fn a_waiting_alarm_does_not_end_the_open_one() {
 }
 
 #[test]
-fn redated_readings_end_only_an_alarm_that_they_opened() {
+fn readings_of_a_set_back_clock_end_only_an_alarm_that_they_opened_after_15_minutes() {
     let mut fridge = covered(WARM);
     send(&mut fridge, ReportOrigin::Redated, 14, 0);
-    send(&mut fridge, ReportOrigin::Redated, 4, 0);
-    assert_eq!(fridge.sent(), ["~36000: warm opened", "~36000: warm cleared"]);
+    let recover = |fridge: &mut Fridge| {
+        for wait_s in [0, 900] {
+            fridge.wait(wait_s);
+            send(fridge, ReportOrigin::Redated, 4, 0);
+        }
+    };
+    recover(&mut fridge);
+    assert_eq!(fridge.sent(), ["~36000: warm opened", "~36900: warm cleared"]);
+
     fridge.report(14);
-    send(&mut fridge, ReportOrigin::Redated, 4, 0);
+    recover(&mut fridge);
     assert_eq!((fridge.open_alarms(), fridge.reported("/temperature").as_str()), (vec!["warm"], "14"));
 }
 

@@ -9,6 +9,7 @@ use twin_core::json::JsonText;
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::payload::Payload;
+use twin_core::time_text::rfc3339;
 
 use crate::fridge::{EPOCH_S, Fridge, json, name, sender};
 
@@ -297,13 +298,107 @@ fn a_value_that_an_edit_takes_out_of_the_map_expires() {
 }
 
 #[test]
-fn a_reading_with_an_unreadable_time_ends_only_an_alarm_of_its_kind() {
-    let zoneless = |t: u8| format!(r#"{{"t": {t}, "at": "2026-01-01T07:32:52"}}"#);
-    let mut fridge = probe("");
-    for (body, open) in [(zoneless(13), 1), (zoneless(3), 0), (r#"{"t": 13}"#.to_owned(), 1), (zoneless(3), 1)] {
-        post(&mut fridge, &body);
-        assert_eq!(fridge.open_alarms().len(), open, "{body}");
+fn readings_with_a_bad_time_end_an_alarm_only_after_15_minutes_within_the_limit() {
+    for time in [r#""2026-01-01T07:32:52""#, "12", r#""2099-01-01T00:00:00Z""#] {
+        let mut fridge = probe("");
+        post_at(&mut fridge, 4, 0);
+
+        for (minutes, temperature, is_open) in
+            [(1, 13, true), (1, 3, true), (10, 3, true), (1, 13, true), (5, 3, true), (14, 3, true), (1, 3, false)]
+        {
+            fridge.wait(minutes * 60);
+            post(&mut fridge, &format!(r#"{{"t": {temperature}, "at": {time}}}"#));
+            assert_eq!(fridge.open_alarms().contains(&"warm"), is_open, "{time}: {temperature} after {minutes}");
+            assert_eq!(unknown(&fridge), ["/deviceClock"]);
+        }
+
+        post_at(&mut fridge, 4, 33 * 60);
+        assert!(unknown(&fridge).is_empty());
     }
+}
+
+#[test]
+fn an_old_reading_whose_time_has_an_offset_ends_no_alarm() {
+    let mut fridge = probe("");
+    fridge.wait(HOUR);
+    post_at(&mut fridge, 14, 3600);
+
+    let an_hour_ago = rfc3339(fridge.now()).replace('Z', "+0100");
+    assert_eq!(post(&mut fridge, &format!(r#"{{"t": 4, "at": "{an_hour_ago}"}}"#)), Ingested::Taken);
+    assert_eq!((fridge.open_alarms(), unknown(&fridge).len()), (vec!["warm"], 0));
+}
+
+#[test]
+fn a_probe_whose_clock_is_behind_is_heard_and_one_whose_clock_stands_is_told_so() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    for step in 0..8 {
+        post_at(&mut fridge, 4, step * 1800 - 3 * 3600);
+        fridge.wait(1800);
+        assert_eq!(state(&fridge), "online", "{step}");
+    }
+
+    for _ in 0..3 {
+        post_at(&mut fridge, 4, 7 * 1800 - 3 * 3600);
+        fridge.wait(1800);
+    }
+    assert_eq!(state(&fridge), "offline");
+    assert!(fridge.twin.availability().unwrap().declared.reason.ends_with("check its clock"));
+}
+
+#[test]
+fn one_map_reads_the_live_reading_and_the_stored_ones() {
+    let stored = format!(r#"[{{"t": 15, "at": {}}}, {{"t": 5, "at": {EPOCH_S}}}]"#, EPOCH_S + 1200);
+    let message = format!(r#"{{"t": 4, "at": {}, "history": {stored}}}"#, EPOCH_S + 3600);
+
+    let mut fridge = probe(r#", "history": "/history""#);
+    let series = fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    fridge.wait(HOUR);
+    assert_eq!(post(&mut fridge, &message), Ingested::Taken);
+    assert_eq!(fridge.series(series), [(0, 5.0, 5.0), (1200, 15.0, 15.0), (3600, 4.0, 4.0)]);
+    assert!(fridge.sent().iter().any(|line| line.contains("warm opened")) && fridge.open_alarms().is_empty());
+
+    let mut only_list = probe(r#", "each": "/history""#);
+    only_list.wait(HOUR);
+    telemetry(&mut only_list, &format!(r#"{{"body": {message}}}"#));
+    let Ok(TwinResponse::Messages(view)) = only_list.ask(TwinRequest::Messages) else { panic!() };
+    assert_eq!((view.unreadable, only_list.reported("/temperature").as_str()), (1, "15"));
+}
+
+#[test]
+fn a_lorawan_preset_records_a_probes_memory() {
+    let mut fridge = probe("");
+    fridge.define(DefinitionKind::Template, "probe", r#"{"messages": {"preset": "chirpstack"}}"#);
+    let series = fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    fridge.wait(HOUR);
+
+    let object = format!(r#"{{"temperature": 4, "history": [{{"timestamp": {EPOCH_S}, "temperature": 15}}]}}"#);
+    assert_eq!(post(&mut fridge, &format!(r#"{{"object": {object}}}"#)), Ingested::Taken);
+    assert_eq!(fridge.series(series), [(0, 15.0, 15.0), (3600, 4.0, 4.0)]);
+    assert_eq!(["/history", "/timestamp"].map(|pointer| fridge.reported(pointer)), ["null", "null"]);
+}
+
+#[test]
+fn a_twin_without_room_for_a_messages_members_still_takes_its_number() {
+    let mut fridge = probe("");
+    fridge.define(DefinitionKind::Template, "probe", r#"{"messages": {"reported": {"*": ""}}}"#);
+    post(&mut fridge, r#"{"temperature": 4}"#);
+
+    let outcomes = (0..40).map(|round| {
+        let outcome =
+            post(&mut fridge, &format!(r#"{{"log{round}": "{}", "temperature": {round}}}"#, "x".repeat(3000)));
+        assert_eq!(fridge.reported("/temperature"), round.to_string());
+        outcome
+    });
+    assert!(matches!(outcomes.collect::<Vec<_>>().pop(), Some(Ingested::Unreadable(why)) if why.contains("no room")));
+}
+
+#[test]
+fn the_offset_of_a_devices_row_is_added_to_its_messages() {
+    let mut fridge = probe("");
+    fridge.retag(r#"{"lastApplied": {"offset": {"temperature": 0.4}}}"#);
+    post(&mut fridge, r#"{"t": 7.7, "b": 90}"#);
+    assert_eq!([fridge.reported("/temperature"), fridge.reported("/battery")], ["8.1", "90"]);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
 }
 
 #[test]

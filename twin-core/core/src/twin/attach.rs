@@ -122,8 +122,12 @@ impl ExistingTwin {
         let heard_at = self.heard_at();
         let is_restart = self.hot.mark.as_ref().is_some_and(|mark| mark.gateway == sender.gateway);
         if !(is_restart && is_direct(&sender.gateway)) {
-            if !is_restart || self.hot.mark.as_ref().is_some_and(|mark| mark.outbox != sender.outbox) {
+            let has_lost_state = is_restart && self.hot.mark.as_ref().is_some_and(|mark| mark.outbox != sender.outbox);
+            if !is_restart || has_lost_state {
                 self.inherit_expired_values();
+            }
+            if has_lost_state {
+                self.end_lost_lease(context.now);
             }
             self.reset_availability(is_restart, &mut changed);
         }

@@ -6,7 +6,9 @@
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};
-use crate::availability::{Declaration, DeviceAvailability, INHERITED, StoredAvailability, UnknownValue};
+use crate::availability::{
+    AvailabilityState, Declaration, DeviceAvailability, INHERITED, StoredAvailability, UnknownValue,
+};
 use crate::command::{CommandAnswer, StateBody, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::ids::{GatewayId, MQTT_GATEWAY};
@@ -104,6 +106,18 @@ impl ExistingTwin {
     pub(super) fn inherit_expired_values(&mut self) {
         let unknown = self.head.availability.iter_mut().flat_map(|stored| &mut stored.declared.unknown);
         unknown.filter(|value| value.is_expired).for_each(|value| INHERITED.clone_into(&mut value.reason));
+    }
+
+    /// Makes a polled device offline when its gateway attaches it with a new outbox, as after the replacement of a box.
+    /// The lease is lost, so nothing else would notice that the new box does not poll the device.
+    pub(super) fn end_lost_lease(&mut self, now: WallTime) {
+        let is_polled = |stored: &&mut StoredAvailability| stored.declared.state == Some(AvailabilityState::Polled);
+        let Some(stored) = self.head.availability.as_deref_mut().filter(is_polled) else { return };
+
+        let reason = "the device has not been polled since its box was replaced or lost its state";
+        let offline = DeviceAvailability::new(Some(AvailabilityState::Offline), "former box's driver", reason);
+        stored.declared = DeviceAvailability { unknown: std::mem::take(&mut stored.declared.unknown), ..offline };
+        stored.since = now;
     }
 
     /// Discards the declared availability when its attachment ends, except for inherited unknown values. With

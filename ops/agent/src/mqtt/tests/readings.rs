@@ -29,13 +29,13 @@ fn lateness_is_decided_for_each_property() {
 }
 
 #[test]
-fn an_unreadable_time_is_doubted_once_the_source_has_had_a_readable_one() {
+fn a_reading_with_an_unreadable_time_is_redated() {
     let mut world = World::new(json!({"preset": "chirpstack"}));
     let without_zone = json!({"time": "2027-01-15T07:00:00", "object": {"temperature": 4}}).to_string();
     world.publish(UPLINK, &without_zone);
     uplink(&mut world, 0, &json!({"temperature": 14}));
     world.publish(UPLINK, &without_zone);
-    assert_eq!(origins(&mut world), [ReportOrigin::Device, ReportOrigin::Device, ReportOrigin::Redated]);
+    assert_eq!(origins(&mut world), [ReportOrigin::Redated, ReportOrigin::Device, ReportOrigin::Redated]);
 }
 
 #[test]

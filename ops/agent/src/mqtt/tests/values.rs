@@ -70,7 +70,7 @@ fn a_repeated_or_earlier_time_is_no_evidence_and_an_implausible_one_blocks_nothi
         world.publish(FRIDGE, &json!({"t": t, "last_seen": START_S + offset_s}).to_string());
         (world.state_after(2, "d"), world.reported("d")["t"].as_u64().unwrap(), world.reports.len())
     };
-    assert_eq!(publish(&mut world, 1, -30 * 3600), ("offline".into(), 1, 1));
+    assert_eq!(publish(&mut world, 1, -30 * 3600), ("online".into(), 1, 1), "its clock may be behind");
     assert_eq!(publish(&mut world, 14, 0), ("online".into(), 14, 2));
     world.publish("zigbee2mqtt/d/availability", "offline");
     world.restart();

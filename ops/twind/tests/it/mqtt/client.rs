@@ -182,8 +182,8 @@ impl Client {
     }
 
     /// Publishes with QoS 1, and waits for the PUBACK.
-    pub fn publish(&mut self, topic: &str, payload: &str) {
-        self.send(0x32, &[text(topic), vec![0, 9], payload.as_bytes().to_vec()].concat());
+    pub fn publish(&mut self, topic: &str, payload: impl AsRef<[u8]>) {
+        self.send(0x32, &[&text(topic), &[0, 9][..], payload.as_ref()].concat());
         assert_eq!(self.read(), Some((0x40, vec![0, 9])));
     }
 

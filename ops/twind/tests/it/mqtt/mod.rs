@@ -18,6 +18,7 @@ mod jobs;
 mod locked_out;
 mod mosquitto;
 mod node_sdk;
+mod odd_messages;
 mod one_twin;
 mod plain;
 mod provisioning;

@@ -1,0 +1,67 @@
+//! Tries the new addresses of a map before it runs, so that a wrong one stops a rollout at its first box.
+//!
+//! Only a value that a device gives now, and that the new map reads elsewhere, is tried. A device that is dead or faulty already holds up no map.
+
+use twin_gateway::TwinId;
+
+use super::block::Span;
+use super::driver::read_once;
+use super::link::Link;
+use super::map::{Bus, Unit};
+use super::register::Register;
+use crate::agent::Agent;
+
+/// A device that answers under the running maps, and not under the new ones.
+pub(crate) struct Regression {
+    twin: TwinId,
+    property: String,
+    pub(crate) reason: String,
+}
+
+impl Regression {
+    /// Does the device still answer under the running maps? If not, it may have been given its new address.
+    pub(crate) fn persists(&self, agent: &Agent) -> bool {
+        is_polled(agent, &self.twin, &self.property)
+    }
+}
+
+/// The lease outlasts a restart, so a rejected map stays rejected.
+fn is_polled(agent: &Agent, twin: &TwinId, property: &str) -> bool {
+    agent.twins.lock().by_id.get(twin).is_some_and(|twin| twin.lease.is_some() && twin.reported.contains_key(property))
+}
+
+/// Is a value read from another bus, unit or register than before?
+fn has_moved(running: &[Bus], bus: &Bus, unit: &Unit, register: &Register) -> bool {
+    let mut units = running.iter().flat_map(|bus| bus.units.iter().map(move |unit| (bus, unit)));
+    units.any(|(old_bus, old_unit)| {
+        let is_same_unit = old_bus.link.transport == bus.link.transport && old_unit.address == unit.address;
+        let mut old = old_unit.registers().filter(|old| old.property == register.property);
+        old_unit.twin == unit.twin && old.any(|old| !is_same_unit || Span::of(old) != Span::of(register))
+    })
+}
+
+/// Reads the values that have moved, until one fails. No driver may run meanwhile.
+pub(crate) async fn find_regression(agent: &Agent, running: &[Bus], new: &[Bus]) -> Option<Regression> {
+    // Decided first, since leases run out during the trial.
+    let mut trials = Vec::new();
+    for (bus, unit) in new.iter().flat_map(|bus| bus.units.iter().map(move |unit| (bus, unit))) {
+        let moved = unit.registers().filter(|register| has_moved(running, bus, unit, register));
+        let properties: Vec<_> =
+            moved.map(|one| &one.property).filter(|one| is_polled(agent, &unit.twin, one)).collect();
+        trials.extend((!properties.is_empty()).then_some((bus, unit, properties)));
+    }
+
+    for of_bus in trials.chunk_by(|(one, ..), (other, ..)| one.name == other.name) {
+        let mut link = Link::new(of_bus[0].0.link.clone());
+        for (_, unit, properties) in of_bus {
+            let readings = read_once(&mut link, unit).await;
+            for &property in properties {
+                let Err(why) = readings.as_ref().and_then(|all| all[property].as_ref()) else { continue };
+                let reason =
+                    format!("modbus.units.{}: {property} can be read now, but not by this map: {why}", unit.name);
+                return Some(Regression { twin: unit.twin.clone(), property: property.clone(), reason });
+            }
+        }
+    }
+    None
+}

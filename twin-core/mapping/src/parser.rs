@@ -1,0 +1,143 @@
+//! The one parser of devices' messages. It takes JSON as firmware prints it, and as webhooks wrap it.
+//!
+//! **Invariant:** valid JSON keeps its meaning, apart from a string that holds a whole message. No repair changes a number.
+
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use crate::payload::{is_non_finite, parse_number};
+
+/// Parses a message; `None`: it is not JSON.
+pub fn parse_message(bytes: &[u8]) -> Option<Value> {
+    // Bytes that are not UTF-8 are in a text, such as a degree sign in Latin-1. C programs often send a string's final NUL.
+    let text = String::from_utf8_lossy(bytes);
+    let text = text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\0' | '\u{feff}'));
+
+    match parse(text).or_else(|| parse_form(text))? {
+        Value::String(inner) => Some(parse(&inner).filter(is_container).unwrap_or(Value::String(inner))),
+        value => Some(value),
+    }
+}
+
+fn is_container(value: &Value) -> bool {
+    value.is_object() || value.is_array()
+}
+
+/// Several objects in a row become a list.
+fn parse(text: &str) -> Option<Value> {
+    serde_json::from_str(text).ok().or_else(|| {
+        let repaired = repair(text);
+        let mut values: Vec<Value> =
+            serde_json::Deserializer::from_str(&repaired).into_iter().collect::<Result<_, _>>().ok()?;
+        if values.len() > 1 { values.iter().all(Value::is_object).then(|| values.into()) } else { values.pop() }
+    })
+}
+
+/// Reads a form with one field of JSON, such as `payload=%7B…%7D`.
+fn parse_form(text: &str) -> Option<Value> {
+    let mut messages = text.split('&').filter_map(|field| {
+        let encoded = field.split_once('=')?.1;
+        // A plus is a space only in a field that was encoded.
+        let encoded = if encoded.contains('"') { encoded.to_owned() } else { encoded.replace('+', " ") };
+        parse(&percent_decode_str(&encoded).decode_utf8_lossy()).filter(is_container)
+    });
+    messages.next().filter(|_| messages.next().is_none())
+}
+
+/// Rewrites the tokens that JSON lacks. Outside of objects only NaN and infinities, since a map may take such a payload as text.
+fn repair(text: &str) -> String {
+    let mut json = String::with_capacity(text.len());
+    let mut open_objects = 0_usize;
+    let mut rest = text.trim_start();
+
+    while let Some(first) = rest.chars().next() {
+        let mut length = 1;
+        match first {
+            '"' | '\'' if first == '"' || open_objects > 0 => length = copy_string(rest, first, &mut json),
+            '{' | '}' | '[' | ']' | ',' | ':' => {
+                if matches!(first, '}' | ',') && json.ends_with(':') {
+                    json.push_str("null");
+                } else if matches!(first, '}' | ']') && json.ends_with(',') {
+                    json.pop();
+                }
+                open_objects = (open_objects + usize::from(first == '{')).saturating_sub(usize::from(first == '}'));
+                json.push(first);
+            }
+            _ => {
+                length = rest.find(['{', '}', '[', ']', ',', ':', '"']).unwrap_or(rest.len());
+                let word = rest[..length].trim_end();
+                json.push_str(&if open_objects > 0 || is_non_finite(word) { scalar(word) } else { word.to_owned() });
+            }
+        }
+        rest = rest[length..].trim_start();
+    }
+    json
+}
+
+/// Copies the string with which a text begins, in double quotes and with its control characters escaped. Returns its length.
+fn copy_string(text: &str, quote: char, json: &mut String) -> usize {
+    json.push('"');
+    let mut is_escaped = false;
+
+    for (at, c) in text.char_indices().skip(1) {
+        match c {
+            _ if c == quote && !is_escaped => {
+                json.push('"');
+                return at + 1;
+            }
+            '"' if !is_escaped => json.push_str("\\\""),
+            '\'' if is_escaped => json.replace_range(json.len() - 1.., "'"),
+            ..' ' => json.push_str(&format!("\\u{:04x}", u32::from(c))),
+            // An unknown escape, as in a Windows path, is a backslash.
+            _ if is_escaped && !"\"\\/bfnrtu".contains(c) => json.extend(['\\', c]),
+            _ => json.push(c),
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    text.len()
+}
+
+/// An unquoted word as JSON: a number such as `+5` or `05.`, a constant of JSON or Python, or else a text such as `nan` or `ovf`.
+fn scalar(word: &str) -> String {
+    match word {
+        "true" | "false" | "True" | "False" => word.to_lowercase(),
+        "null" | "None" => "null".to_owned(),
+        _ => {
+            word.parse::<i64>().ok().map(Value::from).or_else(|| parse_number(word)).unwrap_or(word.into()).to_string()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn odd_tokens_become_values_of_their_own() {
+        for (text, expected) in [
+            (r#"{"a": -nan(ind), "b": 1e999, "c": ovf,}"#, json!({"a": "-nan(ind)", "b": "1e999", "c": "ovf"})),
+            (
+                r#"{"a": +5, "b": 05.5, "c": -.5, "d": , "e": }"#,
+                json!({"a": 5, "b": 5.5, "c": -0.5, "d": null, "e": null}),
+            ),
+            (r#"{'a': 'it\'s "x"', b: [True, None,]}"#, json!({"a": "it's \"x\"", "b": [true, null]})),
+            ("{\"a\": \"x\ty\\d, nan\", \"b\": nan}", json!({"a": "x\ty\\d, nan", "b": "nan"})),
+            ("{\"a\": 1}\n{\"a\": 2}", json!([{"a": 1}, {"a": 2}])),
+            ("-inf", json!("-inf")),
+            (r#""5""#, json!("5")),
+        ] {
+            assert_eq!(parse_message(text.as_bytes()), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_message_that_could_give_another_number_is_unreadable() {
+        for text in
+            [r#"{"a": 1,5}"#, r#"{"a": 1,5, "b": 2}"#, r#"{"a": 1"#, r#"{"a": "1"#, "4 5", "ON", "a={}&b={}", ""]
+        {
+            assert_eq!(parse_message(text.as_bytes()), None, "{text}");
+        }
+    }
+}
