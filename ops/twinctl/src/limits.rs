@@ -140,6 +140,8 @@ pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(900);
 pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Rows of sites in one test of a configuration, so that the largest tags stay below the node's limit of a body.
 pub(crate) const CONFIG_SITES_PER_TEST: usize = 64;
+/// Pages of the audit log in which a plan looks for edits by hand: a third of a node's default log.
+pub(crate) const CONFIG_AUDIT_PAGES_MAX: usize = 20;
 /// Twins that `change start --template` compares, all of which are in memory.
 pub(crate) const TEMPLATE_TWINS_MAX: usize = 1_000_000;
 

@@ -61,7 +61,10 @@ pub(crate) struct Column {
     pub(crate) given_type: Option<ColumnType>,
 }
 
-/// Recognises the header among the first rows.
+/// Recognises a table's header by its cells.
+pub type IsHeader<'a> = &'a dyn Fn(&[&str]) -> bool;
+
+/// Recognises a price list's header among the first rows.
 pub(crate) struct HeaderTest<'a>(pub(crate) &'a [ColumnSetting]);
 
 impl HeaderTest<'_> {

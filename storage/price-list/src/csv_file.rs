@@ -7,16 +7,24 @@ use std::borrow::Cow;
 use twin_table_file::limits::HEAD_BYTES_MAX;
 use twin_table_file::{TableStart, TableText};
 
-use crate::columns::{HeaderTest, no_header};
+use crate::columns::{HeaderTest, IsHeader, no_header};
 use crate::problem::ListProblem;
 use crate::sheet::{CellKind, Sheet};
 
 /// Reads the header and the rows below it.
 pub(crate) fn read(text: &str, header: &HeaderTest<'_>) -> Result<Sheet, ListProblem> {
+    let (sheet, separator) = split(text, &|cells| header.accepts(cells.iter().copied()))?.ok_or_else(no_header)?;
+    check_widths(&sheet, separator, 1..sheet.len())?;
+    Ok(sheet)
+}
+
+/// Splits a text from its header on, and finds its separator; `None`: it has no header.
+pub(crate) fn split(text: &str, is_header: IsHeader<'_>) -> Result<Option<(Sheet, char)>, ListProblem> {
     let head_end = (0..=text.len().min(HEAD_BYTES_MAX)).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
     let head = TableText::from(&text[..head_end]);
-    let found = TableStart::of_header(&head, |row| header.accepts(row.iter()));
-    let (start, _) = found.ok().flatten().ok_or_else(no_header)?;
+    let found = TableStart::of_header(&head, |row| is_header(&row.iter().map(str::trim).collect::<Vec<_>>()));
+    let Ok(Some((start, _))) = found else { return Ok(None) };
+
     let mut reader = CellReader {
         rest: &text[start.byte() as usize..],
         separator: char::from(start.separator),
@@ -34,8 +42,7 @@ pub(crate) fn read(text: &str, header: &HeaderTest<'_>) -> Result<Sheet, ListPro
             reader.columns = sheet.width(0);
         }
     }
-    check_widths(&sheet, reader.separator)?;
-    Ok(sheet)
+    Ok(Some((sheet, reader.separator)))
 }
 
 struct CellReader<'a> {
@@ -97,13 +104,14 @@ impl<'a> CellReader<'a> {
 }
 
 /// Refuses rows with more cells than the header has. Empty extra cells pass only if every row has them, and no comma may have split a number.
-fn check_widths(sheet: &Sheet, separator: char) -> Result<(), ListProblem> {
-    let rows = 1..sheet.len();
-    if rows.is_empty() {
-        return Ok(());
-    }
+pub(crate) fn check_widths(
+    sheet: &Sheet,
+    separator: char,
+    rows: impl Iterator<Item = usize> + Clone,
+) -> Result<(), ListProblem> {
+    let Some(first) = rows.clone().next() else { return Ok(()) };
     let named = sheet.texts(0).enumerate().filter(|(_, name)| !name.is_empty()).last().map_or(0, |(last, _)| last + 1);
-    let is_uniform = rows.clone().all(|row| sheet.width(row) == sheet.width(1));
+    let is_uniform = rows.clone().all(|row| sheet.width(row) == sheet.width(first));
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let has_split_number = |row| {
         let is_split = |(whole, fraction): (&str, &str)| {

@@ -6,9 +6,9 @@ use twin_table_file::DecimalSeparator;
 
 use crate::sheet::{Cell, CellKind};
 
-/// The abbreviations of months in English, German, French, Spanish, Italian and Dutch.
-const MONTHS: &str = "jan janv ene gen feb févr mar mär mrz märz mars mrt apr avr abr may mai mag mei jun juni juin giu jul juli juil lug \
-    aug août ago sep sept set oct okt ott nov dec dez déc dic";
+/// The abbreviations of each month in English, German, French, Spanish, Italian and Dutch.
+const MONTHS: &str = "jan janv ene gen,feb févr,mar mär mrz märz mars mrt,apr avr abr,may mai mag mei,jun juni juin giu,jul juli juil lug,\
+    aug août ago,sep sept set,oct okt ott,nov,dec dez déc dic";
 
 /// Is this a time of day, or a date such as `2027-01-05`, `5.1.2027` or `1/5/27`, with or without a time?
 pub(crate) fn is_date_or_time(text: &str) -> bool {
@@ -51,7 +51,19 @@ pub(crate) fn is_short_date(text: &str) -> bool {
 /// Is this the abbreviation of a month?
 pub(crate) fn is_month(word: &str) -> bool {
     let word = word.to_lowercase();
-    MONTHS.split(' ').any(|known| known == word)
+    MONTHS.split([' ', ',']).any(|known| known == word)
+}
+
+/// Converts a date with the name of its month, such as `15 March 2027` or `Mar 15, 2027`, to day, month and year.
+pub(crate) fn with_month_number(text: &str) -> Option<String> {
+    let parts: Vec<&str> = text.split(['.', ',', '-', '/', ' ']).filter(|part| !part.is_empty()).collect();
+    let [first, second, year] = parts[..] else { return None };
+
+    [(first, second), (second, first)].into_iter().find_map(|(day, name)| {
+        let name = name.to_lowercase();
+        let month = MONTHS.split(',').position(|all| all.split(' ').any(|short| name.starts_with(short)))?;
+        Some(format!("{day}.{}.{year}", month + 1))
+    })
 }
 
 /// Could this be the serial number of such a date? `1.05` becomes a day of the current year, taken to be from 2020 to 2049.

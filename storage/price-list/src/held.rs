@@ -149,6 +149,11 @@ fn date_of(dated_twin: &str) -> Option<&str> {
     dated_twin.rsplit_once(" (")?.1.strip_suffix(')')
 }
 
+/// Does a name differ from a known one only in case, or by a typo?
+pub fn is_near_miss(known: &str, name: &str) -> bool {
+    known != name && (known.to_lowercase() == name.to_lowercase() || is_typo(known.as_bytes(), name.as_bytes()))
+}
+
 /// Is one letter missing, added, swapped with the next, or replaced inside a word? A digit, or another letter at a word's edge, more often
 /// makes another name: `price2`, `priceB`, `weight` beside `height`.
 fn is_typo(name: &[u8], other: &[u8]) -> bool {

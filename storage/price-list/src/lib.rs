@@ -2,7 +2,8 @@
 //!
 //! [`PriceList::read`] finds the header and the role of each column. The caller then looks up the twins, and collects the [`HeldValues`] of
 //! each column. From these, [`PriceList::column_readings`] gives each column one type and one number format, with which
-//! [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a workbook in a child process. [`read_table`] reads any other table as text.
+//! [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a workbook in a child process.
+//! [`Table`] reads every other kind of table, with the same cells.
 //!
 //! **Invariant:** nothing is guessed. An ambiguous file or column is a [`ListProblem`] that rejects the whole list. A cell that does not
 //! fit its column rejects only its line.
@@ -25,17 +26,19 @@ mod respelled;
 mod sheet;
 mod shown;
 mod table;
+mod table_values;
 mod typing;
 mod workbook;
 
 pub use child::{SUBCOMMAND, UnpackedFile, child_main};
-pub use columns::{ListField, ListKeys};
+pub use columns::{IsHeader, ListField, ListKeys};
 pub use currency::is_currency;
-pub use held::HeldValues;
+pub use held::{HeldValues, is_near_miss};
 pub use list::{PriceList, RowPatches};
 pub use options::{ColumnType, ListOptions};
 pub use problem::{LineFaults, ListProblem};
 pub use respelled::DateOrder;
-pub use table::{TableRow, read_table};
+pub use table::{Table, is_named};
+pub use table_values::{CellValue, TableDates};
 pub use twin_table_file::DecimalSeparator;
 pub use typing::ColumnReading;

@@ -61,6 +61,13 @@ impl ListProblem {
     }
 }
 
+impl fmt::Display for ListProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.line.map_or(Ok(()), |line| write!(f, "line {line}: "))?;
+        f.write_str(&self.detail)
+    }
+}
+
 /// The rejected lines of a list: all are counted, and the first are kept.
 #[derive(Clone, Debug, Default)]
 pub struct LineFaults {

@@ -1,42 +1,151 @@
-//! Reads a CSV or xlsx file as rows of text, for tables that are not price lists.
+//! Reads a table that is not a price list, such as one of sites, devices or boxes: its header, its rows and their texts.
 
-use crate::columns::HeaderTest;
-use crate::options::ListOptions;
-use crate::problem::ListProblem;
-use crate::sheet::CellKind;
+use twin_table_file::cell::is_total;
+
+use crate::columns::IsHeader;
+use crate::limits::SHEETS_MAX;
+use crate::problem::{ListProblem, quoted};
+use crate::sheet::{Cell, CellKind, Sheet};
 use crate::{csv_file, encoding, workbook};
 
-/// A row's line in the file, and a text for each column of the header.
-pub type TableRow = (u64, Vec<String>);
+/// Is a header one of these names, apart from its case and what stands between its words? One that begins with `#` is a comment.
+pub fn is_named(header: &str, names: &[&str]) -> bool {
+    let letters =
+        |text: &str| text.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect::<String>();
+    !header.starts_with('#') && names.iter().any(|name| letters(name) == letters(header))
+}
 
-/// Reads a file in this process. The first row is the header, which is found by one of these `titles`.
-pub fn read_table(bytes: &[u8], titles: &[&str]) -> Result<Vec<TableRow>, ListProblem> {
-    let options =
-        ListOptions { columns: titles.iter().map(|title| format!("{title}=id")).collect(), ..ListOptions::default() };
-    let settings = options.column_settings()?;
-    let header = HeaderTest(&settings);
-    let sheet = if workbook::is_workbook(bytes) {
-        workbook::read(bytes, None, &header)?
-    } else {
-        csv_file::read(&encoding::decode(bytes, None)?, &header)?
-    };
-    if let Some(line) = sheet.uncomputed.values().min() {
-        return Err(
-            ListProblem::new("spreadsheet-error", "a formula was not calculated: write values instead").at_line(*line)
-        );
-    }
-    let read_row = |row: usize| {
-        let cells = (0..sheet.width(row).max(sheet.width(0))).map(|column| sheet.cell(row, column));
-        let unclear =
-            cells.clone().find(|cell| cell.is_error() || matches!(cell.kind, CellKind::Rounded | CellKind::Masked));
-        if let Some(cell) = unclear {
-            let detail = format!(
-                "the cell {:?} is an error, or does not show its whole value: format the column as text",
-                cell.text
-            );
-            return Err(ListProblem::new("spreadsheet-error", detail).at_line(sheet.line(row)));
+/// A CSV file, or a sheet of a workbook. Row 0 is its header.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Table {
+    /// The sheet's name, if its workbook has several tables.
+    pub name: Option<String>,
+    /// The rows with data: without comments, rules, repeated headers and totals.
+    pub rows: Vec<usize>,
+    /// The lines of totals.
+    pub totals: Vec<u64>,
+    pub(crate) sheet: Sheet,
+    /// Set if the file's encoding is uncertain, so that only cells in ASCII can be read.
+    uncertain: Option<ListProblem>,
+}
+
+impl Table {
+    /// Reads the tables of a file in this process. A file or sheet without a header has none.
+    pub fn read_all(bytes: &[u8], is_header: IsHeader<'_>) -> Result<Vec<Self>, ListProblem> {
+        if workbook::is_workbook(bytes) {
+            let sheets = workbook::read_all(bytes, None, is_header, SHEETS_MAX)?;
+            let has_several = sheets.len() > 1;
+            let table = |(name, sheet)| Self { name: has_several.then_some(name), ..Self::of(sheet) };
+            return Ok(sheets.into_iter().map(table).collect());
         }
-        Ok((sheet.line(row), cells.map(|cell| cell.text.to_owned()).collect()))
-    };
-    (0..sheet.len()).map(read_row).collect()
+
+        let (text, uncertain) = match encoding::decode(bytes, None) {
+            Err(problem) if problem.code == "uncertain-encoding" => (String::from_utf8_lossy(bytes), Some(problem)),
+            text => (text?, None),
+        };
+        let Some((sheet, separator)) = csv_file::split(&text, is_header)? else { return Ok(Vec::new()) };
+
+        let table = Self { uncertain, ..Self::of(sheet) };
+        csv_file::check_widths(&table.sheet, separator, table.rows.iter().copied())?;
+        Ok(vec![table])
+    }
+
+    /// Like [`Self::read_all`], for a file with at most one table.
+    pub fn read(bytes: &[u8], is_header: IsHeader<'_>) -> Result<Option<Self>, ListProblem> {
+        let mut tables = Self::read_all(bytes, is_header)?;
+        if tables.len() > 1 {
+            let detail = format!("{} sheets have such a table: save the right one as a file of its own", tables.len());
+            return Err(ListProblem::new("which-sheet", detail));
+        }
+        Ok(tables.pop())
+    }
+
+    fn of(sheet: Sheet) -> Self {
+        let mut table = Self { name: None, rows: Vec::new(), totals: Vec::new(), sheet, uncertain: None };
+        for row in 1..table.sheet.len() {
+            if table.is_totals(row) {
+                table.totals.push(table.line(row));
+            } else if !table.is_filler(row) {
+                table.rows.push(row);
+            }
+        }
+        table
+    }
+
+    fn filled(&self, row: usize) -> impl Iterator<Item = (usize, &str)> {
+        let cells = (0..self.sheet.width(row)).map(move |column| (column, self.sheet.cell(row, column)));
+        cells.filter(|(_, cell)| !cell.is_placeholder()).map(|(column, cell)| (column, cell.text))
+    }
+
+    /// A site may be called `total`, but has more than numbers beside that.
+    fn is_totals(&self, row: usize) -> bool {
+        let is_amount =
+            |text: &str| text.trim_start_matches(['-', '(']).starts_with(|first: char| first.is_ascii_digit());
+        let mut texts = self.filled(row).map(|(_, text)| text);
+        texts.next().is_some_and(is_total) && texts.all(is_amount)
+    }
+
+    /// Is the row a comment, a rule or the header again?
+    fn is_filler(&self, row: usize) -> bool {
+        let is_comment = self.sheet.cell(row, 0).text.starts_with("# ")
+            && (self.filled(row).count() == 1 || self.sheet.width(row) != self.sheet.width(0));
+        let is_rule = |text: &str| text.chars().all(|c| "-=:+ `".contains(c));
+        is_comment
+            || self.filled(row).all(|(_, text)| is_rule(text))
+            || self.filled(row).all(|(column, text)| text.eq_ignore_ascii_case(self.sheet.cell(0, column).text))
+    }
+
+    /// The header's cells.
+    pub fn headers(&self) -> impl Iterator<Item = &str> {
+        self.sheet.texts(0)
+    }
+
+    /// A row's line in the file, from 1.
+    pub fn line(&self, row: usize) -> u64 {
+        self.sheet.line(row)
+    }
+
+    /// Finds the only column that [has one of these names](is_named).
+    pub fn find(&self, names: &[&str]) -> Result<Option<usize>, ListProblem> {
+        let mut found = self.headers().enumerate().filter(|(_, header)| is_named(header, names));
+        match (found.next(), found.next()) {
+            (first, None) => Ok(first.map(|(column, _)| column)),
+            _ => Err(self.problem(0, format!("more than one column is named {}", quoted(names[0])))),
+        }
+    }
+
+    /// Refuses a row with a value in a column without a header.
+    pub fn check_headers_of(&self, row: usize) -> Result<(), ListProblem> {
+        let stray = self.filled(row).find(|(column, _)| self.sheet.cell(0, *column).text.is_empty());
+        stray.map_or(Ok(()), |(_, text)| {
+            Err(self.problem(row, format!("{} is in a column without a header", quoted(text))))
+        })
+    }
+
+    /// A cell's text; `None`: it is empty, or a placeholder such as `-`.
+    pub fn text(&self, row: usize, column: usize) -> Result<Option<&str>, ListProblem> {
+        Ok(self.cell(row, column)?.map(|cell| cell.text))
+    }
+
+    pub(crate) fn cell(&self, row: usize, column: usize) -> Result<Option<Cell<'_>>, ListProblem> {
+        let cell = self.sheet.cell(row, column);
+        let fault = if self.sheet.uncomputed.get(&column) == Some(&self.line(row)) {
+            "is a formula that was not calculated: write values instead"
+        } else if cell.is_error() {
+            "is a spreadsheet's error value, or a number that it has rounded: format the column as text, and enter it again"
+        } else if matches!(cell.kind, CellKind::Rounded | CellKind::Masked) {
+            "is stored, but the cell's format shows another value: change the format, or the value"
+        } else if let Some(problem) = self.uncertain.as_ref().filter(|_| !cell.text.is_ascii()) {
+            return Err(problem.clone());
+        } else {
+            return Ok(Some(cell).filter(|cell| !cell.is_placeholder()));
+        };
+        Err(self.problem(row, format!("{} {fault}", quoted(cell.text))))
+    }
+
+    /// A problem in a row.
+    pub fn problem(&self, row: usize, detail: impl Into<String>) -> ListProblem {
+        ListProblem::new("bad-table", detail).at_line(self.line(row))
+    }
 }

@@ -91,7 +91,10 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
             }
         };
         let column_type = match column_type {
-            ColumnType::Number(None) => ColumnType::Number(self.decimal_mark()?),
+            ColumnType::Number(None) => ColumnType::Number(
+                decimal_mark(self.cells.clone(), self.decimal)
+                    .map_err(|problem| problem.in_column(&self.column.header))?,
+            ),
             other => other,
         };
         self.check_converted_numbers(column_type)?;
@@ -255,46 +258,48 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         Ok(ColumnType::Number(None))
     }
 
-    /// The decimal mark that the column's own cells prove, or else the option's.
-    fn decimal_mark(&self) -> Result<Option<DecimalSeparator>, ListProblem> {
-        let mut point = None;
-        let mut comma = None;
-        let mut open = None;
-        for (line, cell) in self.cells.clone() {
-            match cell.spelling() {
-                Some(NumberSpelling::Only(DecimalSeparator::Point)) => point = point.or(Some((line, cell))),
-                Some(NumberSpelling::Only(DecimalSeparator::Comma)) => comma = comma.or(Some((line, cell))),
-                Some(NumberSpelling::Open) => open = open.or(Some((line, cell))),
-                Some(NumberSpelling::Plain) | None => {}
-            }
-        }
-        let (line, detail) = match (point, comma, open) {
-            (Some(_), Some(_), _) | (_, _, Some(_)) if self.decimal.is_some() => return Ok(self.decimal),
-            (None, None, None) => return Ok(self.decimal),
-            (Some(_), None, _) => return Ok(Some(DecimalSeparator::Point)),
-            (None, Some(_), _) => return Ok(Some(DecimalSeparator::Comma)),
-            (Some((line, point)), Some((other, comma)), _) => (
-                line,
-                format!(
-                    "{} has a decimal point, but {} in line {other} has a decimal comma",
-                    quoted(point.text),
-                    quoted(comma.text)
-                ),
-            ),
-            (None, None, Some((line, cell))) => (
-                line,
-                format!("the separator in {} is ambiguous: it may mark decimals or thousands", quoted(cell.text)),
-            ),
-        };
-        Err(self
-            .problem("decimal-mark", line, detail, &[])
-            .decided_by("decimal", "point")
-            .decided_by("decimal", "comma"))
-    }
-
     fn problem(&self, code: &'static str, line: u64, detail: String, choices: &[&str]) -> ListProblem {
         ListProblem::new(code, detail).at_line(line).decided_by_column(&self.column.header, choices)
     }
+}
+
+/// The decimal mark that a column's own cells prove, or else the option's.
+pub(crate) fn decimal_mark<'a>(
+    cells: impl Iterator<Item = LineCell<'a>>,
+    decimal: Option<DecimalSeparator>,
+) -> Result<Option<DecimalSeparator>, ListProblem> {
+    let mut point = None;
+    let mut comma = None;
+    let mut open = None;
+    for (line, cell) in cells {
+        match cell.spelling() {
+            Some(NumberSpelling::Only(DecimalSeparator::Point)) => point = point.or(Some((line, cell))),
+            Some(NumberSpelling::Only(DecimalSeparator::Comma)) => comma = comma.or(Some((line, cell))),
+            Some(NumberSpelling::Open) => open = open.or(Some((line, cell))),
+            Some(NumberSpelling::Plain) | None => {}
+        }
+    }
+    let (line, detail) = match (point, comma, open) {
+        (Some(_), Some(_), _) | (_, _, Some(_)) if decimal.is_some() => return Ok(decimal),
+        (None, None, None) => return Ok(decimal),
+        (Some(_), None, _) => return Ok(Some(DecimalSeparator::Point)),
+        (None, Some(_), _) => return Ok(Some(DecimalSeparator::Comma)),
+        (Some((line, point)), Some((other, comma)), _) => (
+            line,
+            format!(
+                "{} has a decimal point, but {} in line {other} has a decimal comma",
+                quoted(point.text),
+                quoted(comma.text)
+            ),
+        ),
+        (None, None, Some((line, cell))) => {
+            (line, format!("the separator in {} is ambiguous: it may mark decimals or thousands", quoted(cell.text)))
+        }
+    };
+    Err(ListProblem::new("decimal-mark", detail)
+        .at_line(line)
+        .decided_by("decimal", "point")
+        .decided_by("decimal", "comma"))
 }
 
 /// Refuses a header that differs from the twins' property only in case or by a typo.

@@ -7,7 +7,7 @@ use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx};
 use quick_xml::events::Event;
 use twin_table_file::limits::HEAD_ROWS_MAX;
 
-use crate::columns::{HeaderTest, no_header};
+use crate::columns::{HeaderTest, IsHeader, no_header};
 use crate::limits::{
     COLUMNS_MAX, METADATA_BYTES_MAX, PARTS_MAX, SHARED_STRINGS_BYTES_MAX, SHEETS_MAX, UNPACKED_BYTES_MAX,
 };
@@ -25,6 +25,17 @@ pub(crate) fn is_workbook(bytes: &[u8]) -> bool {
 
 /// Reads the sheet of this name, or else the only visible one that has a header.
 pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) -> Result<Sheet, ListProblem> {
+    let mut lists = read_all(bytes, name, &|cells| header.accepts(cells.iter().copied()), 1)?;
+    lists.pop().map(|(_, sheet)| sheet).ok_or_else(no_header)
+}
+
+/// Reads the sheet of this name, or else the visible ones that have a header, each with its name. More than `count_max` are refused.
+pub(crate) fn read_all(
+    bytes: &[u8],
+    name: Option<&str>,
+    header: IsHeader<'_>,
+    count_max: usize,
+) -> Result<Vec<(String, Sheet)>, ListProblem> {
     let are_stale = check_parts(bytes)?;
     let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
     let sheets = workbook.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
@@ -48,16 +59,17 @@ pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) ->
             lists.push(name);
         }
     }
-    match &lists[..] {
-        [] => Err(no_header()),
-        [name] => {
-            let mut sheet = read_sheet(&mut workbook, name, header, usize::MAX)?;
-            check_merged_rows(&mut workbook, name, sheet.line(0))?;
-            note_formulas(&mut workbook, name, &mut sheet, are_stale)?;
-            Ok(sheet)
-        }
-        _ => Err(choose(format!("{} sheets look like lists", lists.len()), &lists)),
+    if lists.len() > count_max {
+        return Err(choose(format!("{} sheets look like lists", lists.len()), &lists));
     }
+
+    let read = |name: String| {
+        let mut sheet = read_sheet(&mut workbook, &name, header, usize::MAX)?;
+        check_merged_rows(&mut workbook, &name, sheet.line(0))?;
+        note_formulas(&mut workbook, &name, &mut sheet, are_stale)?;
+        Ok((name, sheet))
+    };
+    lists.into_iter().map(read).collect()
 }
 
 /// Unpacks every part, since the sizes that an archive declares may be false. Returns [`has_stale_results`].
@@ -101,7 +113,7 @@ fn check_parts(bytes: &[u8]) -> Result<bool, ListProblem> {
 fn read_sheet(
     workbook: &mut Workbook<'_>,
     name: &str,
-    header: &HeaderTest<'_>,
+    header: IsHeader<'_>,
     rows_max: usize,
 ) -> Result<Sheet, ListProblem> {
     let is_1904 = workbook.has_1904_epoch();
@@ -116,7 +128,7 @@ fn read_sheet(
         let next = reader.next_cell_with_style_id().map_err(unreadable)?;
         if next.as_ref().is_none_or(|(cell, _)| cell.get_position().0 != row) {
             sheet.end_row(row.saturating_add(1))?;
-            if sheet.len() == 1 && !header.accepts(sheet.texts(0)) {
+            if sheet.len() == 1 && !header(&sheet.texts(0).collect::<Vec<_>>()) {
                 (sheet, titles) = (Sheet::default(), titles + 1);
                 currencies.clear();
             }

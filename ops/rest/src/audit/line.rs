@@ -66,28 +66,28 @@ pub struct Record {
     /// Number of occurrences, if this entry aggregates several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The tool that the request's header `Twinmesh-Via` names, such as `config-apply`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
+    /// The definition that the request has changed or deleted, without secrets; or the site's former title, tags and time zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub former: Option<serde_json::Value>,
 }
 
 impl Record {
     /// A record without details.
     pub fn new(kind: Kind, what: impl Into<String>) -> Self {
-        let who = None;
-        let from = None;
-        let target = None;
-        let detail = None;
-        let status = None;
-        let code = None;
-        let begun = None;
-        let count = None;
-        Self { kind, what: what.into(), who, from, target, detail, status, code, begun, count }
+        let (who, from, target, detail, status, code, begun, count, via, former) = Default::default();
+        Self { kind, what: what.into(), who, from, target, detail, status, code, begun, count, via, former }
     }
 
     /// Truncates the record's texts.
     ///
     /// **Invariant:** no text is longer than `AUDIT_TEXT_BYTES_MAX`, whatever a client sent, so a file always holds
-    /// many lines.
+    /// many lines. `former` has the bound of a definition, and needs the scope `operate`.
     pub(super) fn clip(&mut self) {
-        let texts = [&mut self.who, &mut self.from, &mut self.target, &mut self.detail, &mut self.code];
+        let texts = [&mut self.who, &mut self.from, &mut self.target, &mut self.detail, &mut self.code, &mut self.via];
         for text in texts.into_iter().flatten().chain([&mut self.what]) {
             let end = (0..=AUDIT_TEXT_BYTES_MAX).rev().find(|&end| text.is_char_boundary(end));
             if text.len() > AUDIT_TEXT_BYTES_MAX {

@@ -32,6 +32,14 @@ pub(crate) fn audit_detail(request: &HttpRequest, detail: impl Into<String>) {
     request.extensions_mut().insert(AuditDetail(detail.into()));
 }
 
+/// The state that a request has replaced.
+struct AuditFormer(serde_json::Value);
+
+/// Keeps what a request has changed or deleted in its audit line. Must never contain a secret.
+pub(crate) fn audit_former(request: &HttpRequest, former: &impl serde::Serialize) {
+    request.extensions_mut().insert(AuditFormer(serde_json::json!(former)));
+}
+
 /// The audit detail of a change that continues after the response's headers are sent.
 struct DeferredAuditDetail(oneshot::Receiver<String>);
 
@@ -121,6 +129,7 @@ async fn recorded(
     record.who = Some(author.parent.as_deref().unwrap_or(caller.name()).to_owned());
     record.from = request.peer_addr().map(|peer| peer.to_string());
     record.target = Some(request.path().to_owned());
+    record.via = request.headers().get("twinmesh-via").and_then(|via| via.to_str().ok()).map(str::to_owned);
     if kind == Kind::Changes {
         match rest.audit.write(record.clone()).await {
             Ok(number) => record.begun = Some(number),
@@ -135,6 +144,7 @@ async fn recorded(
     record.code =
         response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
     record.detail = response.request().extensions().get::<AuditDetail>().map(|detail| detail.0.clone());
+    record.former = response.request().extensions_mut().remove::<AuditFormer>().map(|former| former.0);
     let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
     if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
         write_at_end(rest, record, ended).await;

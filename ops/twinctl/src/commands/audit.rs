@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use twin_api::cluster::Nodes;
-use twin_client::{ApiPath, NO_ACTIVE_NODE};
+use twin_client::ApiPath;
 
 use crate::cli::{AuditArgs, AuditKind};
 use crate::client::Client;
@@ -100,8 +100,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &AuditArgs) -
 fn has_several_nodes(client: &Client) -> Result<bool, CommandError> {
     match client.get(ApiPath::new("nodes")) {
         Ok(answer) => Ok(answer.read::<Nodes>()?.nodes.len() > 1),
-        // None is active, so there are others; each still reads its own log.
-        Err(CommandError::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => Ok(true),
+        // There is no leader, so there are other nodes. Each still reads its own log.
+        Err(CommandError::Refused(problem)) if problem.status == 503 => Ok(true),
         Err(failure) => Err(failure),
     }
 }

@@ -2,8 +2,11 @@
 
 use std::collections::HashMap;
 
-use csv::StringRecord;
-use twin_table_file::{TableRows, TableStart, TableText, cell};
+use twin_price_list::{ListProblem, Table, is_named, is_near_miss};
+
+use super::id_list::note_totals;
+
+const SERIAL: [&str; 4] = ["serial", "serial number", "serial no", "sn"];
 
 /// A row of the list of boxes.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,57 +17,46 @@ pub(super) struct ListedBox {
     pub(super) key: Option<String>,
 }
 
-fn column(header: &StringRecord, name: &str) -> Result<Option<usize>, String> {
-    let mut found = header.iter().enumerate().filter(|(_, title)| title.trim().eq_ignore_ascii_case(name));
-    match (found.next(), found.next()) {
-        (first, None) => Ok(first.map(|(at, _)| at)),
-        _ => Err(format!("more than one column is named \"{name}\"")),
-    }
-}
-
 /// The boxes in their order, or the first problem.
-pub(super) fn boxes_of(bytes: &[u8]) -> Result<Vec<ListedBox>, String> {
-    let text = TableText::of_bytes(bytes).map_err(|error| format!("the file {error}"))?;
-    let is_header = |row: &StringRecord| column(row, "serial") != Ok(None);
-    let header = TableStart::of_header(&text, is_header).map_err(|error| error.to_string())?;
-    let (start, header) = header.ok_or("no column is named \"serial\"")?;
-    let required = |name: &str| column(&header, name)?.ok_or_else(|| format!("no column is named \"{name}\""));
-    let serial = required("serial")?;
-    let site = required("site")?;
-    let name = required("name")?;
-    let key = column(&header, "key")?;
-    let mut rows = TableRows::open(&text, start).map_err(|error| error.to_string())?;
-    let mut row = StringRecord::new();
+pub(super) fn boxes_of(bytes: &[u8]) -> Result<Vec<ListedBox>, ListProblem> {
+    let missing = |name: &str| ListProblem::new("no-header", format!("no column is named \"{name}\""));
+    let table = Table::read(bytes, &|cells| cells.iter().any(|cell| is_named(cell, &SERIAL)))?;
+    let table = table.ok_or_else(|| missing("serial"))?;
+
+    // A column with the usual name wins over one with another.
+    let required = |names: &[&str]| {
+        table.find(&names[..1])?.map_or_else(|| table.find(names)?.ok_or_else(|| missing(names[0])), Ok)
+    };
+    let columns =
+        [("serial", required(&SERIAL)?), ("site", required(&["site"])?), ("name", required(&["name", "gateway"])?)];
+    let key = table.find(&["key"])?;
+    if let Some(header) = table.headers().find(|header| key.is_none() && is_near_miss("a key", &format!("a {header}")))
+    {
+        return Err(table.problem(0, format!("the column {header:?} is not read: name it \"key\", or begin it with #")));
+    }
+
     let mut boxes = Vec::new();
     let mut lines = HashMap::new();
-    // Skips the header.
-    rows.next(&mut row).map_err(|error| error.to_string())?;
-    while let Some(at) = rows.next(&mut row).map_err(|error| error.to_string())? {
-        let line = at.start.line;
-        if row.iter().all(|value| value.trim().is_empty()) {
-            continue;
-        }
-        if row.len() != header.len() {
-            return Err(format!("line {line} has {} columns, but the header has {}", row.len(), header.len()));
-        }
-        let value = |at: usize| match row[at].trim() {
-            value if cell::is_missing(value) => Err(format!("line {line} has no {}", header[at].trim())),
-            value if cell::is_rounded_id(value) => Err(format!(
-                "line {line}: a spreadsheet rounded {value:?}: format the column as text, and enter it again"
-            )),
-            value => Ok(value.to_owned()),
-        };
-        let key = key.map(|at| row[at].trim().to_owned()).filter(|key| !key.is_empty());
-        let listed = ListedBox { serial: value(serial)?, site: value(site)?, name: value(name)?, key };
+    for &row in &table.rows {
+        let [serial, site, name] = columns.map(|(name, column)| {
+            table
+                .text(row, column)?
+                .map(str::to_owned)
+                .ok_or_else(|| table.problem(row, format!("the row has no {name}")))
+        });
+        let key = key.map(|column| table.text(row, column)).transpose()?.flatten().map(str::to_owned);
+        let listed = ListedBox { serial: serial?, site: site?, name: name?, key };
+
         for unique in
             [format!("box {:?}", listed.serial), format!("gateway {:?} of site {:?}", listed.name, listed.site)]
         {
-            if let Some(first) = lines.insert(unique.clone(), line) {
-                return Err(format!("lines {first} and {line} both list {unique}"));
+            if let Some(first) = lines.insert(unique.clone(), table.line(row)) {
+                return Err(table.problem(row, format!("line {first} also lists {unique}")));
             }
         }
         boxes.push(listed);
     }
+    note_totals(&table);
     Ok(boxes)
 }
 
@@ -83,12 +75,14 @@ mod tests {
         for (text, why) in [
             ("SN-1,s1,bs-1\n", "no column is named \"serial\""),
             ("serial,site\nSN-1,s1\n", "no column is named \"name\""),
-            ("serial,site,name\nSN-1,,bs-1\n", "line 2 has no site"),
+            ("serial,site,name\nSN-1,,bs-1\n", "line 2: the row has no site"),
             ("serial,site,name\n1.23457E+11,s1,bs-1\n", "rounded"),
-            ("serial,site,name\nSN-1,s1,bs-1\nSN-1,s2,bs-1\n", "lines 2 and 3 both list box"),
-            ("serial,site,name\nSN-1,s1,bs-1\nSN-2,s1,bs-1\n", "lines 2 and 3 both list gateway"),
+            ("serial,site,name\nSN-1,s1,bs-1\nSN-1,s2,bs-1\n", "line 3: line 2 also lists box"),
+            ("serial,site,name\nSN-1,s1,bs-1\nSN-2,s1,bs-1\n", "line 3: line 2 also lists gateway"),
+            ("serial,site,name,note\nSN-1,s1,bs-1,\"19 inch\nSN-2,s2,bs-1,\n", "line 2: a quote is not closed"),
+            ("serial,site,name,Keys\nSN-1,s1,bs-1,k\n", "name it \"key\""),
         ] {
-            let error = boxes_of(text.as_bytes()).unwrap_err();
+            let error = boxes_of(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -1,7 +1,6 @@
 //! Files of device ids: one a line, or a table from a spreadsheet.
 
-use csv::StringRecord;
-use twin_table_file::{RowError, TableRows, TableStart, TableText, TextError, cell};
+use twin_price_list::{ListProblem, Table, is_named};
 
 /// The accepted names of the id column, ignoring case and separators between words.
 const ID_COLUMNS: [&str; 3] = ["id", "deviceid", "twinid"];
@@ -22,169 +21,62 @@ const ONLY_COLUMNS: [&str; 13] = [
     "sn",
 ];
 
-/// Why a text is no list of ids. Displayed behind the file's name.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum IdListError {
-    /// A table of which no column, or more than one, is named as ids are.
-    #[error(
-        "the first line {first:?} has several columns, and {found} of them is named \"id\": name exactly one column \"id\", or list one id \
-         per line (quoted if it contains a comma)"
-    )]
-    Columns {
-        /// The first line, or its beginning.
-        first: String,
-        /// `none` or `more than one`.
-        found: &'static str,
-    },
-    /// A row of another form than the first.
-    #[error("line {line} has {found} columns, but the first line has {expected}")]
-    Uneven {
-        /// Counted from 1.
-        line: u64,
-        /// Columns there.
-        found: usize,
-        /// Columns of the first row.
-        expected: usize,
-    },
-    /// Something stands in the row, but no id.
-    #[error("line {line} has no id")]
-    NoId {
-        /// Counted from 1.
-        line: u64,
-    },
-    /// A spreadsheet's form of a long number.
-    #[error(
-        "line {line}: a spreadsheet rounded the id {id:?}, and its last digits are lost: format the column as text, re-enter the ids, and \
-         save the file again"
-    )]
-    Rounded {
-        /// Counted from 1.
-        line: u64,
-        /// The id.
-        id: String,
-    },
-    /// A row that stands for no device.
-    #[error("line {line}: {text:?} looks like a total or a note, not a device id: remove the row")]
-    Note {
-        /// Counted from 1.
-        line: u64,
-        /// The cell's text, or its beginning.
-        text: String,
-    },
-    /// The file is no text.
-    #[error("the file {0}")]
-    Text(#[from] TextError),
-    /// A row that cannot be read.
-    #[error("{0}")]
-    Row(#[from] RowError),
-}
-
 /// The ids, in their order.
-pub(super) fn ids_of(bytes: &[u8]) -> Result<Vec<String>, IdListError> {
-    let text = TableText::of_bytes(bytes)?;
-    let (start, column) = column_of(&text)?;
-    let mut rows = open(&text, start)?;
-    let mut row = StringRecord::new();
-    let mut ids = Vec::new();
-    let mut expected = None;
-    // The names of the columns are no id.
-    let mut is_header = column.is_some();
-    let column = column.unwrap_or(0);
-    while let Some(at) = rows.next(&mut row)? {
-        let line = at.start.line;
-        if is_blank(&row) {
-            continue;
+pub(super) fn ids_of(bytes: &[u8]) -> Result<Vec<String>, ListProblem> {
+    let Some((table, header)) = find_ids(bytes)? else { return Ok(Vec::new()) };
+
+    let id_in = |row: usize| match table.text(row, header.unwrap_or(0))? {
+        None => Err(table.problem(row, "the row has no id")),
+        Some(id) if id.contains(char::is_whitespace) => {
+            let start: String = id.chars().take(40).collect();
+            Err(table.problem(row, format!("{start:?} looks like a note, not a device id: remove the row")))
         }
-        let expected = *expected.get_or_insert(row.len());
-        if std::mem::take(&mut is_header) {
-            continue;
-        }
-        if row.len() != expected {
-            return Err(IdListError::Uneven { line, found: row.len(), expected });
-        }
-        ids.push(id_in(row[column].trim(), line)?);
-    }
-    Ok(ids)
+        Some(id) => Ok(id.to_owned()),
+    };
+    let ids = header.is_none().then_some(0).into_iter().chain(table.rows.iter().copied()).map(id_in).collect();
+    note_totals(&table);
+    ids
 }
 
-fn open(text: &TableText, start: TableStart) -> Result<TableRows, IdListError> {
-    TableRows::open(text, start).map_err(|error| TextError::from(error).into())
-}
+/// Finds the table, and the column whose header names the ids. Without one, the first row is an id.
+fn find_ids(bytes: &[u8]) -> Result<Option<(Table, Option<usize>)>, ListProblem> {
+    let has_ids = |cells: &[&str]| cells.iter().any(|cell| is_named(cell, &ID_COLUMNS));
+    let is_name = |cell: &str| is_named(cell, &ID_COLUMNS) || is_named(cell, &ONLY_COLUMNS);
+    if let Some(table) = Table::read(bytes, &|cells| cells.len() > 1 && has_ids(cells))? {
+        let column = table.find(&ID_COLUMNS)?;
+        return Ok(Some((table, column)));
+    }
 
-/// As spreadsheets write below a table, and people between its rows; or a comment: in no id a space follows. Or the fence around a table that was
-/// copied.
-fn is_blank(row: &StringRecord) -> bool {
-    row.iter().all(|cell| cell.trim().is_empty()) || row[0].trim_start().starts_with("# ") || row[0].starts_with("```")
-}
-
-fn id_in(id: &str, line: u64) -> Result<String, IdListError> {
-    if cell::is_missing(id) {
-        return Err(IdListError::NoId { line });
-    }
-    if cell::is_rounded_id(id) {
-        return Err(IdListError::Rounded { line, id: id.to_owned() });
-    }
-    if cell::is_total(id) || id.contains(char::is_whitespace) {
-        return Err(IdListError::Note { line, text: id.chars().take(40).collect() });
-    }
-    Ok(id.to_owned())
-}
-
-/// Finds where the table begins, and which of its columns has the ids. No column is returned if the first row is not a header but the first id.
-fn column_of(text: &TableText) -> Result<(TableStart, Option<usize>), IdListError> {
-    let first = TableStart::of_first_row(text)?;
-    if let Some((start, row)) = TableStart::of_header(text, |row| named(row).next().is_some())?
-        && (row.len() > 1 || has_titles_alone(text, first, start)?)
-    {
-        let mut named = named(&row);
-        return match (named.next(), named.next()) {
-            (column, None) => Ok((start, column)),
-            _ => Err(columns(&row, "more than one")),
-        };
-    }
-    let mut rows = open(text, first)?;
-    let mut row = StringRecord::new();
-    let mut above: Option<StringRecord> = None;
-    while rows.next(&mut row)?.is_some() {
-        if is_blank(&row) {
-            continue;
-        }
-        match above {
-            // Spreadsheets also write columns in which nothing stands.
-            None if row.iter().skip(1).any(|cell| !cell.trim().is_empty()) => return Err(columns(&row, "none")),
-            None => above = Some(row.clone()),
-            // The only line of a file is an id, whatever it reads.
-            Some(above) => return Ok((first, ONLY_COLUMNS.contains(&&*plain(&above[0])).then_some(0))),
+    // A title has a space, which no id has. The only line of a file is an id, unless it is `id`.
+    let is_first = |cell: &str| !cell.is_empty() && !cell.starts_with("# ") && !cell.starts_with("```");
+    let below_titles =
+        |cells: &[&str]| is_first(cells[0]) && (is_name(cells[0]) || !cells[0].contains(char::is_whitespace));
+    if let Some(table) = Table::read(bytes, &below_titles)? {
+        let headers: Vec<&str> = table.headers().filter(|header| !header.is_empty()).collect();
+        if matches!(headers[..], [only] if is_name(only) && (has_ids(&headers) || !table.rows.is_empty())) {
+            return Ok(Some((table, Some(0))));
         }
     }
-    Ok((first, None))
-}
 
-/// Is each row above this one a title? With a space in it, it is no id.
-fn has_titles_alone(text: &TableText, first: TableStart, below: TableStart) -> Result<bool, IdListError> {
-    let mut rows = open(text, first)?;
-    let mut row = StringRecord::new();
-    while rows.next(&mut row)?.is_some_and(|at| at.start.line < below.line) {
-        if !is_blank(&row) && !row.iter().any(|cell| cell.trim().contains(char::is_whitespace)) {
-            return Ok(false);
-        }
+    let Some(table) = Table::read(bytes, &|cells| is_first(cells.iter().find(|cell| !cell.is_empty()).unwrap_or(&"")))?
+    else {
+        return Ok(None);
+    };
+    if table.headers().skip(1).any(|cell| !cell.is_empty()) {
+        let remedy = "name exactly one column \"id\", or list one id per line (quoted if it contains a comma)";
+        return Err(
+            table.problem(0, format!("the line has several columns, and none of them is named \"id\": {remedy}"))
+        );
     }
-    Ok(true)
+    table.rows.iter().try_for_each(|row| table.check_headers_of(*row))?;
+    Ok(Some((table, None)))
 }
 
-/// The columns that are named as ids are.
-fn named(row: &StringRecord) -> impl Iterator<Item = usize> {
-    row.iter().enumerate().filter(|(_, name)| ID_COLUMNS.contains(&&*plain(name))).map(|(column, _)| column)
-}
-
-/// A name without its case and what stands between its words.
-fn plain(name: &str) -> String {
-    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
-}
-
-fn columns(row: &StringRecord, found: &'static str) -> IdListError {
-    let row: Vec<&str> = row.iter().map(str::trim).collect();
-    IdListError::Columns { first: row.join(",").chars().take(60).collect(), found }
+/// Says which rows were skipped as totals.
+pub(super) fn note_totals(table: &Table) {
+    for line in &table.totals {
+        eprintln!("note: line {line} is skipped as a row of totals");
+    }
 }
 
 #[cfg(test)]
@@ -216,15 +108,21 @@ mod tests {
 
     #[test]
     fn what_could_be_taken_for_other_ids_is_refused_by_its_line() {
-        let refused = |text: &str| ids_of(text.as_bytes()).unwrap_err();
-        for (text, found) in [("esl-8,north\nesl-9,south\n", "none"), ("id,deviceId\n1,esl-8\n", "more than one")] {
-            assert!(matches!(refused(text), IdListError::Columns { found: said, .. } if said == found), "{text:?}");
-        }
-        let uneven = refused("esl-8\r\n\r\nesl-9,north\r\n");
-        assert!(matches!(uneven, IdListError::Uneven { line: 3, found: 2, expected: 1 }), "{uneven}");
-        for missing in ["", "n/a", "#N/A"] {
-            let refused = refused(&format!("id,aisle\n\na,1\n{missing},north\n"));
-            assert!(matches!(refused, IdListError::NoId { line: 4 }), "{refused}");
+        for (text, why) in [
+            ("esl-8,north\nesl-9,south\n", "none of them is named"),
+            ("id,deviceId\n1,esl-8\n", "more than one"),
+            ("esl-8\r\n\r\nesl-9,north\r\n", "line 3: "),
+            ("esl 8\nesl-9\n", "line 1: "),
+            ("id,aisle\n\na,1\n,north\n", "line 4: the row has no id"),
+            ("id,aisle\n\na,1\nn/a,north\n", "line 4: the row has no id"),
+            ("id,aisle\n\na,1\n#N/A,north\n", "line 4: "),
+            ("id,note\na,\"19 inch\nb,\n", "line 2: a quote is not closed"),
+            ("id,aisle\n8.94912E+18,4\nlabel-2,4\n", "rounded"),
+            ("8,9E+15\nlabel-2\n", "line 1: "),
+            ("id\nlabel-1\nlabel-2\n(2 rows)\n", "line 4: "),
+        ] {
+            let refusal = ids_of(text.as_bytes()).unwrap_err().to_string();
+            assert!(refusal.contains(why), "{text:?}: {refusal}");
         }
     }
 
@@ -248,11 +146,6 @@ mod tests {
     #[test]
     fn what_a_spreadsheet_made_of_ids_never_gets_onto_a_list() {
         assert_eq!(ids("id\n260012e5\n00E1\n007\n"), ["260012e5", "00E1", "007"]);
-        for text in ["id,aisle\n8.94912E+18,4\nlabel-2,4\n", "8,9E+15\nlabel-2\n"] {
-            assert!(matches!(ids_of(text.as_bytes()), Err(IdListError::Rounded { .. } | IdListError::Columns { .. })));
-        }
-        for text in ["id,aisle,shelf\nlabel-1,4,2\nlabel-2,4,3\nTotal,,5\n", "id\nlabel-1\nlabel-2\n(2 rows)\n"] {
-            assert!(matches!(ids_of(text.as_bytes()), Err(IdListError::Note { line: 4, .. })), "{text:?}");
-        }
+        assert_eq!(ids("aisle,id\n4,label-1\n4,label-2\nTotal,2\n"), ["label-1", "label-2"]);
     }
 }

@@ -104,7 +104,7 @@ fn a_dry_run_refuses_what_the_real_run_would_and_no_more() {
     node.fail(DRY_RUN, 1, "behaviour b26: there would be 17 definitions");
     write(&node, "extra.toml", "[filter.all]\ndesired.required = ['mode']\n");
     node.fail(APPLY, 0, "in 3 sites, such as store-1, a new box would get no maps");
-    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+    assert_eq!(node.succeed(APPLY), "no changes to apply\n");
 }
 
 #[test]

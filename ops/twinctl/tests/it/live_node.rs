@@ -54,6 +54,11 @@ impl LiveNode {
         client_of(&self.node).post(path, body).expect(200).json()
     }
 
+    /// Replaces a resource below `/api/v1/`.
+    pub(crate) fn put(&self, path: &str, body: Value) {
+        client_of(&self.node).put(path, body).expect(200);
+    }
+
     /// Patches a resource below `/api/v1/`.
     pub(crate) fn patch(&self, path: &str, body: Value) {
         client_of(&self.node).patch(path, body).expect(200);

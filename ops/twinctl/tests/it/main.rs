@@ -13,6 +13,8 @@ mod credentials;
 mod damaged;
 mod doctor;
 mod flags;
+mod folder_tables;
+mod folder_warnings;
 mod history;
 mod limits;
 mod live_node;

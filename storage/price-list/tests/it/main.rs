@@ -5,4 +5,5 @@ mod files;
 mod formats;
 mod reading;
 mod respelled;
+mod tables;
 mod workbooks;

@@ -12,7 +12,7 @@ use zip::write::SimpleFileOptions;
 use crate::reading::read;
 
 /// The styles 1 to 4: `0000`, `0.00`, a date, and a percentage.
-const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
+pub(crate) const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
     <xf numFmtId="164"/><xf numFmtId="2"/><xf numFmtId="14"/><xf numFmtId="9"/></cellXfs></styleSheet>"#;
 
 /// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, a formula as `=` and its stored result, or
@@ -181,13 +181,4 @@ fn a_date_cell_that_has_lost_its_format_holds_the_list() {
     let dated = |rows: &str| read(workbook(&[("One", rows)], STYLES), r#"{"until": "2026-12-24"}"#, "");
     assert_eq!(dated("'id;'until\n'a;46392@3"), r#"a {"until":"2027-01-05"}"#);
     assert_eq!(dated("'id;'until\n'a;46392@3\n'b;46392"), "held: serial-date 3 until");
-}
-
-#[test]
-fn a_table_is_read_as_text_below_its_title() {
-    let read = |rows| twin_price_list::read_table(&workbook(&[("a", rows)], STYLES), &["site"]);
-    let rows = read("'Our stores\n'site;'serial\n'kassel;4711\n'lyon").unwrap();
-    let texts = |cells: [&str; 2]| cells.map(str::to_owned).to_vec();
-    assert_eq!(rows, [(2, texts(["site", "serial"])), (3, texts(["kassel", "4711"])), (4, texts(["lyon", ""]))]);
-    assert_eq!(read("'site;'serial\n'kassel;#REF!").unwrap_err().line, Some(2));
 }

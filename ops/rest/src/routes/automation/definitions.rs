@@ -27,7 +27,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{collection, definition_name};
 use crate::route::{Route, Scope, routes};
-use crate::routing::guard::audit_detail;
+use crate::routing::guard::{audit_detail, audit_former};
 
 routes! {
     GET "/{kinds}" => list {
@@ -342,7 +342,12 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let body = read_definition(&request, payload).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
     check_loss(&request, &rest, (kind, &name), Some(&body)).await?;
+    let before = automation.definitions().await?;
     let outcome = store(&rest, (kind, &name), body, None).await?;
+    if let Some(former) = before.get(kind, &name).filter(|former| former.revision != outcome.definition.revision) {
+        audit_former(&request, &former.body);
+    }
+
     // Ignore failures of the next two calls: the definition is already stored, and the caller must receive its secret.
     let cells = automation.status().await.unwrap_or_default();
     let warnings = warnings(&rest, &outcome.definition, &[]).await.unwrap_or_default();
@@ -360,6 +365,12 @@ async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let (kind, name) = kind_and_name(&request)?;
     bodiless(payload, "deleting a definition").await?;
     check_loss(&request, &rest, (kind, &name), None).await?;
-    let existed = rest.cluster.automation().of_all_sites()?.remove(kind, &name).await?;
-    if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(kind, &name)) }
+    let automation = rest.cluster.automation().of_all_sites()?;
+    let before = automation.definitions().await?;
+    if !automation.remove(kind, &name).await? {
+        return Err(not_found(kind, &name));
+    }
+
+    before.get(kind, &name).into_iter().for_each(|former| audit_former(&request, &former.body));
+    Ok(HttpResponse::NoContent().finish())
 }

@@ -116,7 +116,7 @@ pub(super) struct TemplateInput {
     #[schema(nullable = false)]
     create: Option<bool>,
     /// Turns the devices' telemetry, and messages by HTTP, into reported values: `reported`, `except`, `values`, `invalid`, `valid`, `time`,
-    /// `zone`, `each`, `expect`, `twin` and `preset`.
+    /// `zone`, `each`, `history`, `expect`, `twin` and `preset`.
     #[schema(nullable = false, value_type = Option<Object>)]
     messages: Option<()>,
     /// By language (`en`, `de`, `es` or `zh`): `title`, and `properties` with `title`, `labels` and a `watch`'s `instruction` and `actions`.

@@ -77,7 +77,7 @@ pub(super) fn differences_of_limits(definitions: &Definitions) -> Vec<String> {
     if !definitions.policies.is_empty() {
         let archives = definitions.sinks.iter().filter(|sink| sink.sends_alarms() && !sink.pages);
         lines.extend(archives.map(|sink| {
-            format!("sink {} would no longer count as a person: if somebody reads it, set `pages = true`", sink.name)
+            format!("sink {} would no longer count as a person: if it notifies people, set `pages = true`", sink.name)
         }));
         lines.push(
             "behaviour-failed, rule-failed and template-failed would skip steps to roles, unless a policy names them in `alarms`".to_owned(),

@@ -7,7 +7,9 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 use twin_api::sites as api;
 use twin_automation_engine::{CalendarChange, ProfileChange};
-use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
+use twin_cluster::{
+    ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome, SiteView,
+};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -28,7 +30,7 @@ use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::route::routes;
 use crate::routing::auth::admitted;
-use crate::routing::guard::audit_detail;
+use crate::routing::guard::{audit_detail, audit_former};
 use crate::routing::of_cell::cell_named;
 
 routes! {
@@ -163,7 +165,9 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     assign_new_site(&rest, &id, asked_cell).await?;
     // A moving site accepts no change except of its placement, so skip the write of settings if the request has only
     // `place`.
-    let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
+    let before = rest.cluster.site(&id).await.ok();
+    let only_moves = once.is_none() && given.len() == 1 && place.is_some() && before.is_some();
+    let before = before.map(|site| described(&rest, site)).transpose()?;
     let SiteChangeOutcome { created, replayed } = if only_moves {
         SiteChangeOutcome { created: false, replayed: false }
     } else {
@@ -178,6 +182,9 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     }
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut site = rest.cluster.site(&id).await?;
+    if let Some(before) = before.filter(|before| described(&rest, site.clone()).is_ok_and(|after| after != *before)) {
+        audit_former(&request, &before);
+    }
     if let Some(place) = place {
         // Do not move a site that this request created, so that a replay of the request cannot undo a later move.
         let cell = asked_cell.filter(|_| !created);
@@ -188,6 +195,12 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
     }
     Ok(response)
+}
+
+/// The settings of a site that the audit log keeps when they change.
+fn described(rest: &RestState, site: SiteView) -> Result<serde_json::Value, HttpProblem> {
+    let site = site_body(rest, site)?;
+    Ok(serde_json::json!({"title": site.title, "tags": site.tags, "timeZone": site.time_zone}))
 }
 
 /// Assigns a new site to the cell `asked` (by default this one), and waits until this node's replica of the registry

@@ -55,7 +55,7 @@ struct AlarmBody<'a> {
     severity: &'static str,
     /// Name of the gateway that raised the alarm, which may no longer serve the device.
     gateway: &'a str,
-    /// When the alarm was raised, by the gateway's clock.
+    /// When the alarm was raised, by the gateway's clock. For the gateway `cluster`, that is the time of the readings.
     raised_at: String,
     /// When the node received the alarm, by the node's clock.
     at: String,

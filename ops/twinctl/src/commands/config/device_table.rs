@@ -7,13 +7,13 @@ use std::rc::Rc;
 use twin_automation::{APPLIED_TAG, InitialValues};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::value::{Members, Value};
-use twin_price_list::TableRow;
-use twin_table_file::cell;
+use twin_price_list::{CellValue, ColumnType, ListProblem, Table, is_named};
 
-use super::cell_types::{CellType, column_type};
-use super::folder::{Folder, Place, Problems};
+use super::folder::{Folder, Place, Problems, located};
+use super::names::Names;
 
 const KEYS: [&str; 4] = ["site", "device", "gateway", "was"];
+const MODBUS: [&str; 5] = ["modbus.bus", "modbus.unit", "modbus.model", "modbus.every", "modbus.maxRegisters"];
 
 /// The part of a device's configuration to which a column belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +27,8 @@ pub(super) enum Field {
 #[derive(Debug)]
 struct Column {
     field: Field,
-    path: Vec<String>,
-    cell_type: CellType,
+    /// Such as `tags.limit`.
+    name: String,
 }
 
 /// A listed device.
@@ -50,141 +50,144 @@ impl DeviceRow {
         &self.id.as_str()[self.site.as_str().len() + 1..]
     }
 
-    /// Is the device part of a box's maps?
-    pub(super) fn needs_box(&self) -> bool {
-        self.cells.iter().any(|(column, _)| matches!(column.field, Field::Modbus | Field::Offset))
+    /// Has the row a filled cell in one of some columns?
+    pub(super) fn has(&self, field: Field) -> bool {
+        self.cells.iter().any(|(column, _)| column.field == field)
     }
 
     /// The filled cells of some columns.
     pub(super) fn members(&self, field: Field) -> Members {
         let mut members = Members::new();
         for (column, value) in self.cells.iter().filter(|(column, _)| column.field == field) {
-            let nested = column
-                .path
-                .iter()
-                .rfold(value.clone(), |inner, name| Value::Object([(name.as_str().into(), inner)].into()));
+            let keys = column.name.split_once('.').map_or("", |(_, keys)| keys).rsplit('.');
+            let nested = keys.fold(value.clone(), |inner, name| Value::Object([(name.into(), inner)].into()));
             nested.as_object().into_iter().for_each(|nested| InitialValues::fill(&mut members, nested));
         }
         members
     }
 }
 
-/// `None`: the column holds no value. `cells` are its own.
-fn column<'a>(
-    header: &str,
-    cells: impl Iterator<Item = &'a str> + Clone,
-    folder: &Folder,
-) -> Result<Option<Column>, String> {
-    if header.is_empty() || header.starts_with('#') || KEYS.iter().any(|key| key.eq_ignore_ascii_case(header)) {
-        return Ok(None);
-    }
-    let header = if header.eq_ignore_ascii_case("title") { "tags.title:text" } else { header };
+/// Reads the header of a column of values. Also returns the type that the header or the templates give it.
+fn column(header: &str, names: &Names, folder: &Folder) -> Result<(Column, Option<ColumnType>), String> {
+    const NUMBER: ColumnType = ColumnType::Number(None);
+    let header = if is_named(header, &["title"]) { "tags.title:text" } else { header };
     let (name, given) = header.rsplit_once(':').map_or((header, None), |(name, given)| (name, Some(given)));
-    let parts: Vec<&str> = name.split('.').collect();
-    let in_templates = || {
-        let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template");
-        let values = templates.map(|one| parts.iter().fold(&one.body, |value, part| &value[part]));
-        values.into_iter().find_map(|value| {
-            value
-                .is_number()
-                .then_some("number")
-                .or(value.is_string().then_some("text"))
-                .or(value.is_boolean().then_some("boolean"))
-        })
+    let mut name = names.spelled("", name);
+
+    let known = match (given.map(str::to_lowercase).as_deref(), names.given(&name)) {
+        (Some("text"), _) | (None, Some(serde_json::Value::String(_))) => Some(ColumnType::Text),
+        (Some("number"), _) | (None, Some(serde_json::Value::Number(_))) => Some(NUMBER),
+        (Some("boolean"), _) | (None, Some(serde_json::Value::Bool(_))) => Some(ColumnType::Boolean),
+        (Some(other), _) => {
+            return Err(format!(
+                "column {name} has the unknown type {other:?}; valid ones are text, number and boolean"
+            ));
+        }
+        (None, _) => names.unit(&name).map(|_| NUMBER),
     };
-    let (field, known) = match parts[..] {
+
+    if let Some(member) = MODBUS.into_iter().find(|member| member.eq_ignore_ascii_case(&name)) {
+        member.clone_into(&mut name);
+    }
+    let (field, known) = match name.split('.').collect::<Vec<_>>()[..] {
         ["tags", APPLIED_TAG | "replaces" | "replacesIncarnation", ..] => {
             return Err(format!("{name} is set by Twinmesh itself"));
         }
-        ["tags", _, ..] => (Field::Tag, given.or_else(in_templates)),
+        ["tags", tag, ..] if !tag.is_empty() => (Field::Tag, known),
         ["desired", property, ..] if folder.converge.as_ref().is_some_and(|settings| settings.lists(property)) => {
-            (Field::Desired, given.or_else(in_templates))
+            (Field::Desired, known)
         }
         ["desired", property, ..] => {
             return Err(format!("column {name} needs \"{property}\" in `desired` of [converge]"));
         }
-        ["modbus", "bus" | "model" | "every"] => (Field::Modbus, Some("text")),
-        ["modbus", "unit" | "maxRegisters"] => (Field::Modbus, Some("number")),
-        ["offset", _] => (Field::Offset, Some("number")),
+        ["modbus", "bus" | "model" | "every"] => (Field::Modbus, Some(ColumnType::Text)),
+        ["modbus", "unit" | "maxRegisters"] => (Field::Modbus, Some(NUMBER)),
+        ["offset", property] if !property.is_empty() => (Field::Offset, Some(NUMBER)),
         _ => {
             return Err(format!(
-                "unknown column {header:?}; valid ones are {}, title, tags.NAME, desired.NAME, offset.PROPERTY, and modbus.bus, .unit, .model, \
-                 .every and .maxRegisters. One that begins with # is ignored",
-                KEYS.join(", ")
+                "unknown column {header:?}; valid ones are {}, title, tags.NAME, desired.NAME, offset.PROPERTY, {}. One that \
+                 begins with # is ignored",
+                KEYS.join(", "),
+                MODBUS.join(", ")
             ));
         }
     };
-    let cell_type = column_type(known, cells).map_err(|why| format!("column {name} {why}"))?;
-    Ok(Some(Column { field, path: parts[1..].iter().map(ToString::to_string).collect(), cell_type }))
+    Ok((Column { field, name }, known))
 }
 
-/// Adds the valid rows to a folder whose definitions have been read. An error is about the header.
+/// Adds the valid rows to a folder whose definitions have been read. An error is about a whole column.
 pub(super) fn read(
     file: &Path,
-    headers: &[String],
-    rows: &[TableRow],
+    table: &Table,
+    names: &Names,
     folder: &mut Folder,
     problems: &mut Problems,
-) -> Result<(), String> {
-    let mut columns: Vec<(usize, Rc<Column>)> = Vec::new();
-    for (at, header) in headers.iter().enumerate() {
-        let Some(new) = column(header, rows.iter().map(|(_, cells)| cells[at].as_str()), folder)? else { continue };
-        if let Some((other, _)) = columns
-            .iter()
-            .find(|(_, old)| old.field == new.field && old.path.iter().zip(&new.path).all(|(old, new)| old == new))
-        {
-            return Err(format!("the columns {} and {header} set the same value", headers[*other]));
+) -> Result<(), ListProblem> {
+    let keys = KEYS.into_iter().map(|key| table.find(&[key])).collect::<Result<Vec<_>, _>>()?;
+
+    let mut columns: Vec<(Rc<Column>, Vec<CellValue>)> = Vec::new();
+    for (at, header) in table.headers().enumerate() {
+        if header.is_empty() || header.starts_with('#') || keys.contains(&Some(at)) {
+            continue;
         }
-        columns.push((at, Rc::new(new)));
+        let (new, known) = column(header, names, folder).map_err(|why| table.problem(0, why))?;
+        let overlaps =
+            |old: &Column| old.name.split('.').zip(new.name.split('.')).all(|(old, new)| old.eq_ignore_ascii_case(new));
+        if let Some((old, _)) = columns.iter().find(|(old, _)| overlaps(old)) {
+            return Err(table.problem(0, format!("the columns {} and {header} set the same value", old.name)));
+        }
+
+        folder.warn(&Place(file.to_owned(), table.line(0)), names.check_name(&new.name));
+        let values = table.values(at, known, names.unit(&new.name).unwrap_or_default())?;
+        columns.push((Rc::new(new), values));
     }
-    for (line, cells) in rows {
-        let place = Place(file.to_owned(), *line);
-        let added =
-            read_row(place.clone(), headers, &columns, cells).map(|row| folder.devices.insert(row.id.clone(), row));
-        match added {
-            Ok(None) => {}
-            Ok(Some(first)) => problems.push((place, format!("twin {} is also listed in {}", first.id, first.place))),
-            Err(why) => problems.push((place, why)),
+
+    for (at, &row) in table.rows.iter().enumerate() {
+        let cells = columns.iter().filter_map(|(column, values)| {
+            Some(values[at].clone().transpose()?.map(|value| (Rc::clone(column), value)))
+        });
+        let row = match cells.collect::<Result<_, _>>().and_then(|cells| read_row(file, table, row, &keys, cells)) {
+            Ok(row) => row,
+            Err(problem) => {
+                problems.push(located(file, problem));
+                continue;
+            }
+        };
+
+        for (column, value) in &row.cells {
+            folder.warn(&row.place, value.as_str().and_then(|text| names.check_value(&column.name, text)));
         }
+        let place = row.place.clone();
+        let first = folder.devices.insert(row.id.clone(), row);
+        problems.extend(first.map(|first| (place, format!("twin {} is also listed in {}", first.id, first.place))));
     }
     Ok(())
 }
 
+/// `keys` are the columns of [`KEYS`].
 fn read_row(
-    place: Place,
-    headers: &[String],
-    columns: &[(usize, Rc<Column>)],
-    texts: &[String],
-) -> Result<DeviceRow, String> {
-    if let Some((_, text)) =
-        texts.iter().enumerate().find(|(at, text)| !text.is_empty() && headers.get(*at).is_none_or(String::is_empty))
-    {
-        return Err(format!("{text:?} is in a column without a header"));
-    }
-    let keys = KEYS.map(|key| {
-        Some(texts[headers.iter().position(|header| header.eq_ignore_ascii_case(key))?].as_str())
-            .filter(|text| !text.is_empty())
-    });
-    if let Some(text) = keys.iter().flatten().find(|text| cell::is_rounded_id(text)) {
-        return Err(format!("a spreadsheet rounded {text:?}: format the column as text, and enter it again"));
-    }
-    let [Some(site), Some(device), gateway, was] = keys else {
-        return Err("the row needs a site and a device".to_owned());
+    file: &Path,
+    table: &Table,
+    row: usize,
+    keys: &[Option<usize>],
+    cells: Vec<(Rc<Column>, Value)>,
+) -> Result<DeviceRow, ListProblem> {
+    table.check_headers_of(row)?;
+    let texts = keys.iter().map(|column| column.map_or(Ok(None), |column| table.text(row, column)));
+    let [Some(site), Some(device), gateway, was] = texts.collect::<Result<Vec<_>, _>>()?[..] else {
+        return Err(table.problem(row, "the row needs a site and a device"));
     };
+
     if device.starts_with(&format!("{site}-")) {
-        return Err(format!("write the device without its site: its twin would be {site}-{device}"));
+        return Err(table.problem(row, format!("write the device without its site: its twin would be {site}-{device}")));
     } else if device.contains('@') || was.is_some_and(|was| was.contains('@')) {
-        return Err("an id with @ is a box's, and boxes are listed in the table of sites".to_owned());
+        return Err(table.problem(row, "an id with @ is a box's, and boxes are listed in the table of sites"));
     }
-    let id = |text: &str| TwinId::new(text).map_err(|error| error.to_string());
-    let mut cells = Vec::new();
-    for (at, column) in columns {
-        let value = column.cell_type.read(&texts[*at]).map_err(|why| format!("{}: {why}", headers[*at]))?;
-        cells.extend(value.map(|value| (Rc::clone(column), value)));
-    }
+
+    let id = |text: &str| TwinId::new(text).map_err(|error| table.problem(row, error.to_string()));
     Ok(DeviceRow {
-        place,
-        site: SiteId::new(site).map_err(|error| error.to_string())?,
+        place: Place(file.to_owned(), table.line(row)),
+        site: SiteId::new(site).map_err(|error| table.problem(row, error.to_string()))?,
         id: id(&format!("{site}-{device}"))?,
         gateway: gateway.map(str::to_owned),
         was: was.map(id).transpose()?,

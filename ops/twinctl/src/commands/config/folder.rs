@@ -5,14 +5,19 @@ use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
+use twin_automation::DefinitionKind;
 use twin_core::ids::TwinId;
+use twin_price_list::{ListProblem, Table, is_named};
 
 use super::converge::Settings;
 use super::device_table::{self, DeviceRow};
+use super::names::Names;
+use super::new_twins::{future_bodies, stored_bodies};
 use super::site_table::{self, SiteRow};
 use super::toml_file::{self, FolderDefinition};
+use crate::client::Client;
 use crate::failure::CommandError;
-use crate::limits::CONFIG_FILE_BYTES_MAX;
+use crate::limits::{CONFIG_FILE_BYTES_MAX, CONVERGE_LINES_MAX};
 
 /// A line of a file. Zero: the whole file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +32,13 @@ impl Display for Place {
 /// The mistakes in a folder.
 pub(super) type Problems = Vec<(Place, String)>;
 
+/// A table's problem as one of the folder.
+pub(super) fn located(file: &Path, problem: ListProblem) -> (Place, String) {
+    let column = problem.column.filter(|column| !problem.detail.starts_with(&**column));
+    let column = column.map(|column| format!("{column}: ")).unwrap_or_default();
+    (Place(file.to_owned(), problem.line.unwrap_or(0)), column + &problem.detail)
+}
+
 /// The valid parts of a folder.
 #[derive(Debug, Default)]
 pub(super) struct Folder {
@@ -40,10 +52,14 @@ pub(super) struct Folder {
     pub(super) devices: BTreeMap<TwinId, DeviceRow>,
     /// The hashes of the tables, the templates and `[converge]`, which decide the twins' values.
     pub(super) hashes: Vec<u8>,
+    /// The parts that are valid, but probably have no effect.
+    pub(super) warnings: Problems,
+    /// The rows of totals, which are skipped.
+    pub(super) totals: Vec<Place>,
 }
 
 impl Folder {
-    pub(super) fn read(path: &Path, problems: &mut Problems) -> Result<Self, CommandError> {
+    pub(super) fn read(client: &Client, path: &Path, problems: &mut Problems) -> Result<Self, CommandError> {
         let unusable = |why: &dyn Display| CommandError::Usage(format!("{}: {why}", path.display()));
         let entries = std::fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         let mut files: Vec<PathBuf> = entries.map_err(|error: std::io::Error| unusable(&error))?;
@@ -80,16 +96,65 @@ impl Folder {
                 Settings::parse(&table).inspect_err(|why| problems.push((table.place(""), format!("converge: {why}"))));
             folder.converge = Some(settings.unwrap_or_default());
         }
-        // The templates give the types of a table's columns.
+        let empty = || unusable(&"the folder has no definitions in .toml files, and no sites in .csv or .xlsx files");
+        if folder.definitions.is_empty() && tables.is_empty() && problems.is_empty() {
+            return Err(empty());
+        }
+
+        let names = folder.names(client)?;
+        for template in folder.definitions.iter().filter(|one| one.kind.0 == "template") {
+            names.check_template(template, &mut folder.warnings);
+        }
         for (file, bytes) in tables {
             folder.hashes.extend(digest(&SHA256, &bytes).as_ref());
-            let found = site_table::read(file, &bytes, &mut folder, problems);
-            problems.extend(found.err().map(|(line, why)| (Place(file.clone(), line), why)));
+            folder.read_tables(file, &bytes, &names, problems);
         }
         device_table::check_former_ids(&folder, problems);
+
         if folder.definitions.is_empty() && folder.devices.is_empty() && folder.rows.is_empty() && problems.is_empty() {
-            return Err(unusable(&"the folder has no definitions in .toml files, and no sites in .csv or .xlsx files"));
+            return Err(empty());
         }
         Ok(folder)
+    }
+
+    /// The names in the folder's definitions, and in the cluster's other ones.
+    fn names(&self, client: &Client) -> Result<Names, CommandError> {
+        let future = future_bodies(&stored_bodies(client)?, self, false);
+        let own = self.definitions.iter().map(|one| (&one.body, one.kind.0 == "template"));
+        Ok(Names::of(own.chain(future.iter().map(|((kind, _), body)| (body, *kind == DefinitionKind::Template)))))
+    }
+
+    /// Adds the valid rows of a file's tables. One with the column `device` lists devices, and any other sites.
+    fn read_tables(&mut self, file: &Path, bytes: &[u8], names: &Names, problems: &mut Problems) {
+        let tables = match Table::read_all(bytes, &|cells| cells.iter().any(|cell| is_named(cell, &["site"]))) {
+            Ok(tables) if tables.is_empty() => {
+                return problems.push((Place(file.to_owned(), 0), "the table has no column `site`".to_owned()));
+            }
+            Ok(tables) => tables,
+            Err(problem) => return problems.push(located(file, problem)),
+        };
+
+        for table in tables {
+            let file =
+                table.name.as_ref().map_or(file.to_owned(), |sheet| format!("{}[{sheet}]", file.display()).into());
+            let has = |name: &str| table.headers().any(|header| is_named(header, &[name]));
+            if has("device") || has("archived") {
+                self.converge.get_or_insert_with(|| Settings::implied(Place(file.clone(), table.line(0))));
+            }
+
+            let read = if has("device") { device_table::read } else { site_table::read };
+            let found = read(&file, &table, names, self, problems);
+            problems.extend(found.err().map(|problem| located(&file, problem)));
+            self.totals.extend(table.totals.iter().map(|line| Place(file.clone(), *line)));
+        }
+    }
+
+    /// Adds a warning about a table, unless an earlier row has it.
+    pub(super) fn warn(&mut self, place: &Place, warning: Option<String>) {
+        let is_new = |why: &String| {
+            self.warnings.len() < CONVERGE_LINES_MAX && self.warnings.iter().all(|(_, known)| known != why)
+        };
+        let warning = warning.filter(is_new);
+        self.warnings.extend(warning.map(|why| (place.clone(), why)));
     }
 }

@@ -1,6 +1,6 @@
 //! Tries the templates on what has yet to arrive: each site's boxes, a device for each pattern, and messages by HTTP.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Deserialize as _;
@@ -13,6 +13,8 @@ use twin_core::value::Members;
 
 use super::folder::{Folder, Problems};
 use super::sites::Chain;
+use super::steps::Plan;
+use super::{editable, overrides};
 use crate::client::Client;
 use crate::commands::change::counted;
 use crate::failure::CommandError;
@@ -28,34 +30,50 @@ const KINDS: [(DefinitionKind, &str); 4] = [
 /// Definitions by kind and name.
 pub(in crate::commands) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
-/// Returns the warnings. Only a site without a tag that its templates read is a problem.
+/// Adds the warnings of what would not work to a plan, and the steps for editable properties. Only a site without a tag that its
+/// templates read is a problem.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,
     chain: &Chain,
     prunes: bool,
+    plan: &mut Plan,
     problems: &mut Problems,
-) -> Result<Vec<String>, CommandError> {
+) -> Result<(), CommandError> {
     let stored = stored_bodies(client)?;
     let future = future_bodies(&stored, folder, prunes);
-    let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template").map(|one| &one.body);
-    let sites =
-        folder.rows.iter().map(|row| (row.site.as_str(), row.listed_box.as_ref().map(|(_, name)| name.as_str())));
-    let sites = sites.filter(|(site, _)| !chain.archived.contains(*site));
-    let patterns = patterns(templates);
-    if let Some(definitions) = compile(future.clone(), chain) {
-        for row in folder.rows.iter().filter(|row| !chain.archived.contains(&row.site)) {
-            let Ok(site) = SiteId::new(&row.site) else { continue };
-            let ids = patterns.iter().map(|pattern| example_id(pattern, &row.site));
-            let mut ids = ids.chain(row.listed_box.iter().map(|(_, name)| format!("{name}@{site}")));
-            let missing = ids
-                .find_map(|id| definitions.initial_values(&id.parse().ok()?, &site, &Members::new()).missing_site_tag);
-            problems.extend(
-                missing.map(|tag| (row.place.clone(), format!("site {site} lacks tags.{tag}, which a template needs"))),
-            );
+    plan.warnings.extend(cut_off_senders(&stored, &future));
+    // A definition of a later release is for the node to judge.
+    let Some((before, after)) = compile(stored, chain).zip(compile(future.clone(), chain)) else { return Ok(()) };
+
+    let templates = || folder.definitions.iter().filter(|one| one.kind.0 == "template");
+    let patterns = patterns(templates().map(|one| &one.body));
+    let rows = || folder.rows.iter().filter(|row| !chain.archived.contains(&row.site));
+    for row in rows() {
+        let Ok(site) = SiteId::new(&row.site) else { continue };
+        let ids = patterns.iter().map(|pattern| example_id(pattern, &row.site));
+        let mut ids = ids.chain(row.listed_box.iter().map(|(_, name)| format!("{name}@{site}")));
+        let missing =
+            ids.find_map(|id| after.initial_values(&id.parse().ok()?, &site, &Members::new()).missing_site_tag);
+        problems.extend(
+            missing.map(|tag| (row.place.clone(), format!("site {site} lacks tags.{tag}, which a template needs"))),
+        );
+    }
+
+    let trading = chain.trading_sites(folder);
+    let boxes = rows().filter_map(|row| Some((row.site.as_str(), Some(row.listed_box.as_ref()?.1.as_str()))));
+    let sites: Vec<_> = trading.iter().map(|site| (*site, None)).chain(boxes).collect();
+    for (template, warning) in try_in_sites(&patterns, &sites, &before, &after) {
+        match templates().find(|one| template.as_ref().is_some_and(|name| one.name == name.as_str())) {
+            Some(template) => plan.ineffective.push((template.place(""), warning)),
+            None => plan.warnings.push(warning),
         }
     }
-    Ok(compare([stored, future], chain, &patterns, &sites.collect::<Vec<_>>()))
+
+    plan.ineffective.extend(overrides::check(folder, &future, &after, &trading));
+    let unwritable = editable::plan(client, folder, chain, &after, plan)?;
+    plan.ineffective.extend(unwritable);
+    Ok(())
 }
 
 /// The definitions once the folder is applied.
@@ -84,31 +102,25 @@ pub(in crate::commands) fn check_template(
     let tags = chain.future_tags();
     let sites: Vec<_> =
         tags.keys().filter(|site| tags.len() == 1 || *site != "default").map(|site| (site.as_str(), None)).collect();
-    Ok(compare([stored, future], &chain, &patterns, &sites))
+
+    let mut warnings = cut_off_senders(&stored, &future);
+    if let Some((before, after)) = compile(stored, &chain).zip(compile(future, &chain)) {
+        warnings.extend(try_in_sites(&patterns, &sites, &before, &after).into_iter().map(|(_, warning)| warning));
+    }
+    Ok(warnings)
 }
 
 /// The templates' patterns for the ids of devices.
 fn patterns<'a>(templates: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
-    templates.filter_map(|body| body["id"].as_str()).filter(|id| !id.ends_with("@{site}")).collect()
+    let has_values = |body: &Value| body.get("tags").or(body.get("desired")).is_some();
+    templates
+        .filter_map(|body| body["id"].as_str().or(has_values(body).then_some("{site}-*")))
+        .filter(|id| !id.ends_with("@{site}"))
+        .collect()
 }
 
-fn example_id(pattern: &str, site: &str) -> String {
+pub(super) fn example_id(pattern: &str, site: &str) -> String {
     pattern.replace("{site}", site).replace('*', "1")
-}
-
-/// `sites` are each with the name of a listed box.
-fn compare(
-    [stored, future]: [Bodies; 2],
-    chain: &Chain,
-    patterns: &[&str],
-    sites: &[(&str, Option<&str>)],
-) -> Vec<String> {
-    let mut warnings = cut_off_senders(&stored, &future);
-    // A definition of a later release is for the node to judge.
-    if let Some((before, after)) = compile(stored, chain).zip(compile(future, chain)) {
-        warnings.extend(try_in_sites(patterns, sites, &before, &after));
-    }
-    warnings
 }
 
 /// Names the templates whose messages by HTTP would be refused, or go to other ids.
@@ -132,53 +144,61 @@ fn alarm_rules(definitions: &Definitions, id: &TwinId, site: &SiteId) -> Vec<Def
     definitions.describe(id, site, &tags).rules.into_iter().map(|(name, _)| name).collect()
 }
 
+/// Returns the warnings, each with its template if that will have no effect. Each of the `sites` stands for its new devices, or else for a box.
 fn try_in_sites(
     patterns: &[&str],
     sites: &[(&str, Option<&str>)],
     before: &Definitions,
     after: &Definitions,
-) -> Vec<String> {
-    let mut sites_by_warning: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+) -> Vec<(Option<DefinitionName>, String)> {
+    let mut sites_by_warning: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+
     for &(site_name, listed_box) in sites {
         let Ok(site) = SiteId::new(site_name) else { continue };
-        let create = |id: &TwinId| {
-            let values = after.initial_values(id, &site, &Members::new());
-            (!values.templates.is_empty()).then(|| after.check_initial_values(id, &site, &values).map(|()| values))
-        };
-        let mut warn = |warning| sites_by_warning.entry(warning).or_default().push(site_name);
+        let mut warn =
+            |template, warning| _ = sites_by_warning.entry((template, warning)).or_default().insert(site_name);
+
+        if let Some(Ok(id)) = listed_box.map(|name| TwinId::new(&format!("{name}@{site}"))) {
+            let values = after.initial_values(&id, &site, &Members::new());
+            let Some(template) = values.templates.first().cloned() else { continue };
+            if let Err(refusal) = after.check_initial_values(&id, &site, &values) {
+                warn(Some(template), format!("a new box would get no maps from its templates: {refusal}"));
+            } else if let Err(why) = twin_agent::check_maps(&super::maps::maps_in(&json!(values.desired))) {
+                warn(Some(template), format!("a box would reject the maps of its templates: {why}"));
+            }
+            continue;
+        }
+
         for pattern in patterns {
             let Ok(id) = TwinId::new(&example_id(pattern, site_name)) else { continue };
-            if let Some(Err(refusal)) = create(&id) {
-                warn(format!("a new device {pattern} would get no values from its templates: {refusal}"));
+            let values = after.initial_values(&id, &site, &Members::new());
+            if let (Some(template), Err(refusal)) =
+                (values.templates.first(), after.check_initial_values(&id, &site, &values))
+            {
+                warn(
+                    Some(template.clone()),
+                    format!("a new device {pattern} would get no values from its templates: {refusal}"),
+                );
             }
+
             let known = before.limit_warnings(&id, &site);
             for (template, warning) in after.limit_warnings(&id, &site).into_iter().filter(|new| !known.contains(new)) {
-                warn(format!("for a device {pattern} of template {template}, {warning}"));
+                warn(None, format!("for a device {pattern} of template {template}, {warning}"));
             }
 
             let kept = alarm_rules(after, &id, &site);
             let is_lost =
                 |name: &DefinitionName| !kept.contains(name) && after.rules.iter().any(|rule| rule.name == *name);
             for rule in alarm_rules(before, &id, &site).into_iter().filter(is_lost) {
-                warn(format!("a new device {pattern} would no longer get rule {rule}"));
+                warn(None, format!("a new device {pattern} would no longer get rule {rule}"));
             }
-        }
-        match listed_box.and_then(|name| create(&TwinId::new(&format!("{name}@{site}")).ok()?)) {
-            Some(Err(refusal)) => warn(format!("a new box would get no maps from its templates: {refusal}")),
-            Some(Ok(values)) => {
-                if let Err(why) = twin_agent::check_maps(&super::maps::maps_in(&json!(values.desired))) {
-                    warn(format!("a box would reject the maps of its templates: {why}"));
-                }
-            }
-            None => {}
         }
     }
-    let line = |(warning, mut sites): (String, Vec<&str>)| {
-        sites.sort_unstable();
-        sites.dedup();
-        format!("in {}, such as {}, {warning}", counted(sites.len() as u64, "site"), sites[0])
+
+    let line = |((template, warning), sites): ((_, String), BTreeSet<&str>)| {
+        Some((template, format!("in {}, such as {}, {warning}", counted(sites.len() as u64, "site"), sites.first()?)))
     };
-    sites_by_warning.into_iter().map(line).collect()
+    sites_by_warning.into_iter().filter_map(line).collect()
 }
 
 pub(super) fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {

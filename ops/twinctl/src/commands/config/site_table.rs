@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
-use twin_price_list::read_table;
-use twin_table_file::cell;
+use twin_price_list::{CellValue, ColumnType, ListProblem, Table, TableDates, is_named};
 
-use super::converge::Settings;
-use super::folder::{Folder, Place, Problems};
+use super::editable;
+use super::folder::{Folder, Place, Problems, located};
+use super::names::Names;
 
-const COLUMNS: [&str; 10] =
-    ["site", "title", "timeZone", "uplink", "serial", "gateway", "opens", "closed", "off", "archived"];
+const COLUMNS: [&str; 11] =
+    ["site", "title", "timeZone", "uplink", "editable", "serial", "gateway", "opens", "closed", "off", "archived"];
 
 /// A row of a table.
 #[derive(Debug)]
@@ -23,91 +23,88 @@ pub(super) struct SiteRow {
     pub(super) listed_box: Option<(String, String)>,
 }
 
-enum Column<'a> {
-    Known(&'static str),
-    Tag(&'a str),
-    Comment,
+/// A column that is read.
+struct Column {
+    /// One of [`COLUMNS`], or `site.tags.NAME`.
+    name: String,
+    values: Vec<CellValue>,
 }
 
-fn column(header: &str) -> Result<Column<'_>, String> {
-    let known = COLUMNS.into_iter().find(|known| known.eq_ignore_ascii_case(header)).map(Column::Known);
-    let comment = header.starts_with('#').then_some(Column::Comment);
-    known.or_else(|| header.strip_prefix("tags.").map(Column::Tag)).or(comment).ok_or_else(|| {
-        format!(
-            "unknown column {header:?}; valid ones are {} and tags.NAME, and one that begins with # is ignored",
-            COLUMNS.join(", ")
-        )
-    })
+fn columns(table: &Table, names: &Names) -> Result<Vec<Column>, ListProblem> {
+    let mut columns: Vec<Column> = Vec::new();
+
+    for (at, header) in table.headers().enumerate().filter(|(_, header)| !header.is_empty() && !header.starts_with('#'))
+    {
+        let known = COLUMNS.into_iter().find(|known| is_named(header, &[known]));
+        let name = known.map_or_else(|| names.spelled("site.", header), str::to_owned);
+        if known.is_none() && name.strip_prefix("site.tags.").is_none_or(str::is_empty) {
+            let valid = format!("{} and tags.NAME, and one that begins with # is ignored", COLUMNS.join(", "));
+            return Err(table.problem(0, format!("unknown column {header:?}; valid ones are {valid}")));
+        } else if columns.iter().any(|other| other.name.eq_ignore_ascii_case(&name)) {
+            return Err(table.problem(0, format!("more than one column is named {header:?}")));
+        }
+
+        let column_type = if name == "archived" { ColumnType::Boolean } else { ColumnType::Text };
+        columns.push(Column { name, values: table.values(at, Some(column_type), "")? });
+    }
+    Ok(columns)
 }
 
-/// Adds the file's valid rows to the folder, and the mistakes of the others to `problems`.
+/// Adds the valid rows to the folder, and the mistakes of the others to `problems`. An error is about a whole column.
 pub(super) fn read(
     file: &Path,
-    bytes: &[u8],
+    table: &Table,
+    names: &Names,
     folder: &mut Folder,
     problems: &mut Problems,
-) -> Result<(), (u64, String)> {
-    let no_header = || "the table has no column `site`".to_owned();
-    let rows = read_table(bytes, &["site", "Site", "SITE"]).map_err(|problem| {
-        (problem.line.unwrap_or(0), if problem.code == "no-header" { no_header() } else { problem.detail })
-    })?;
-    let ((line, headers), rows) = rows.split_first().ok_or_else(|| (0, no_header()))?;
-    let has = |name: &str| headers.iter().filter(|header| header.eq_ignore_ascii_case(name)).count();
-    for header in headers.iter().filter(|header| !header.is_empty()) {
-        if has("device") == 0 {
-            column(header).map_err(|why| (*line, why))?;
-        }
-        if has(header) > 1 {
-            return Err((*line, format!("more than one column is named {header:?}")));
-        }
+) -> Result<(), ListProblem> {
+    let columns = columns(table, names)?;
+    let dates = table.dates(&Vec::from_iter(table.find(&["opens"])?.into_iter().chain(table.find(&["closed"])?)));
+    folder.lists_boxes |= columns.iter().any(|column| column.name == "serial");
+    for column in &columns {
+        folder.warn(&Place(file.to_owned(), table.line(0)), names.check_name(&column.name));
     }
-    if has("site") == 0 {
-        return Err((*line, no_header()));
-    }
-    if has("device") > 0 || has("archived") > 0 {
-        folder.converge.get_or_insert_with(|| Settings::implied(Place(file.to_owned(), *line)));
-    }
-    if has("device") > 0 {
-        return super::device_table::read(file, headers, rows, folder, problems).map_err(|why| (*line, why));
-    }
-    folder.lists_boxes |= has("serial") > 0;
-    for (line, cells) in rows {
-        let place = Place(file.to_owned(), *line);
-        match read_row(place.clone(), headers, cells) {
+
+    for (at, &row) in table.rows.iter().enumerate() {
+        let place = Place(file.to_owned(), table.line(row));
+        let cells = columns.iter().map(|column| Ok((column.name.as_str(), json!(column.values[at].clone()?))));
+        let read = table.check_headers_of(row).and_then(|()| cells.collect()).and_then(|cells: Vec<_>| {
+            for (name, value) in &cells {
+                folder.warn(&place, value.as_str().and_then(|text| names.check_value(name, text)));
+            }
+            read_row(place, cells, dates).map_err(|why| table.problem(row, why))
+        });
+
+        match read {
             Ok(row) => folder.rows.push(row),
-            Err(why) => problems.push((place, why)),
+            Err(problem) => problems.push(located(file, problem)),
         }
     }
     Ok(())
 }
 
-fn read_row(place: Place, headers: &[String], cells: &[String]) -> Result<SiteRow, String> {
+fn read_row(place: Place, cells: Vec<(&str, Value)>, dates: TableDates) -> Result<SiteRow, String> {
     let mut settings = Map::new();
-    for (at, text) in cells.iter().enumerate() {
-        let value = json!((!text.is_empty()).then_some(text));
-        match headers.get(at).filter(|header| !header.is_empty()).map(|header| column(header)).transpose()? {
-            None | Some(Column::Known("opens" | "closed" | "off" | "archived")) if text.is_empty() => {}
-            None => return Err(format!("{text:?} is in a column without a header")),
-            Some(Column::Known("site" | "serial")) if cell::is_rounded_id(text) => {
-                return Err(format!("a spreadsheet rounded {text:?}: format the column as text, and enter it again"));
-            }
-            Some(Column::Known(name @ ("opens" | "closed" | "off"))) => {
-                settings.entry("calendar").or_insert(Value::Null)[name] = value;
-            }
-            Some(Column::Known(name @ "archived")) => {
-                let flag = super::cell_types::boolean(text).or(text.eq_ignore_ascii_case("yes").then_some(true));
-                settings.entry("calendar").or_insert(Value::Null)[name] =
-                    flag.ok_or("archived must be true, false or empty")?.into();
-            }
-            Some(Column::Known(name @ "uplink")) if !text.is_empty() => {
+    for (name, value) in cells {
+        let value = match (name, value.as_str()) {
+            ("opens" | "closed", Some(text)) => dates.to_iso(text).map_err(|why| format!("{name}: {why}"))?.into(),
+            ("editable", Some(text)) => editable::parse(text)?,
+            ("uplink", Some(text)) => {
                 let mode = ["one", "each"].into_iter().find(|mode| mode.eq_ignore_ascii_case(text));
-                settings.insert(name.to_owned(), mode.ok_or("uplink must be one, each or empty")?.into());
+                mode.ok_or("uplink must be one, each or empty")?.into()
             }
-            Some(Column::Known(name)) => drop(settings.insert(name.to_owned(), value)),
-            Some(Column::Tag(name)) => settings.entry("tags").or_insert(Value::Null)[name] = value,
-            Some(Column::Comment) => {}
+            _ => value,
+        };
+
+        if let Some(tag) = name.strip_prefix("site.tags.") {
+            settings.entry("tags").or_insert(Value::Null)[tag] = value;
+        } else if !["opens", "closed", "off", "archived"].contains(&name) {
+            settings.insert(name.to_owned(), value);
+        } else if !value.is_null() {
+            settings.entry("calendar").or_insert(Value::Null)[name] = value;
         }
     }
+
     let mut take = |name: &str| settings.remove(name).and_then(|value| value.as_str().map(str::to_owned));
     let site = take("site").ok_or("the row has no site")?;
     let listed_box = match (take("serial"), take("gateway")) {

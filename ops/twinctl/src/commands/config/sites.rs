@@ -33,6 +33,8 @@ pub(super) struct Chain {
     zones: BTreeSet<String>,
     /// The sites that the folder archives.
     pub(super) archived: BTreeSet<String>,
+    /// The editable properties of the sites for which the folder states them.
+    pub(super) editable: BTreeMap<String, Vec<String>>,
 }
 
 impl Chain {
@@ -56,6 +58,21 @@ impl Chain {
                 return Ok(chain);
             }
         }
+    }
+
+    pub(super) fn has_site(&self, id: &str) -> bool {
+        self.sites.contains_key(id)
+    }
+
+    /// The folder's sites, or without any the cluster's. Archived ones are left out, and so is `default` beside others.
+    pub(super) fn trading_sites<'a>(&'a self, folder: &'a Folder) -> Vec<&'a str> {
+        let mut sites: BTreeSet<&str> = folder.rows.iter().map(|row| row.site.as_str()).collect();
+        if sites.is_empty() {
+            let is_trading = |site: &&Site| site.calendar.as_ref().is_none_or(|calendar| !calendar.archived);
+            sites.extend(self.sites.values().filter(is_trading).map(|site| site.id.as_str()));
+            sites.retain(|site| self.sites.len() == 1 || *site != "default");
+        }
+        sites.into_iter().filter(|site| !self.archived.contains(*site)).collect()
     }
 
     fn has_gateway(&self, (site, name): &GatewayKey) -> bool {
@@ -126,6 +143,9 @@ impl Chain {
         let mut exceptions = Vec::new();
         for (id, mut settings) in wanted {
             let calendar = settings.remove("calendar").and_then(|given| serde_json::from_value(given).ok());
+            if let Some(editable) = settings.remove("editable") {
+                self.editable.insert(id.to_owned(), serde_json::from_value(editable).unwrap_or_default());
+            }
             if let Some(mode @ Value::Null) = settings.get_mut("uplink") {
                 *mode = "each".into();
             }
@@ -285,7 +305,7 @@ fn without_empty_tags(mut settings: Map<String, Value>) -> Map<String, Value> {
 
 fn test_item(row: &SiteRow) -> Value {
     let mut settings = without_empty_tags(row.settings.clone());
-    settings.remove("uplink");
+    settings.retain(|name, _| name != "uplink" && name != "editable");
 
     let mut item = Value::Object(settings);
     item["site"] = row.site.as_str().into();

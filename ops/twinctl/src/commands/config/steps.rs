@@ -9,7 +9,7 @@ use twin_client::{ApiPath, Method, Request};
 use super::converge::{Convergence, Stage};
 use super::folder::{Folder, Problems};
 use super::sites::Chain;
-use super::{definitions, effects, new_twins};
+use super::{definitions, effects, hand_edits, new_twins};
 use crate::cli::{ConfigApplyArgs, Discard};
 use crate::client::Client;
 use crate::commands::change::{confirm, counted};
@@ -43,6 +43,8 @@ pub(super) struct Step {
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) warnings: Vec<String>,
+    /// The parts of the folder that have no effect, or probably not the one that is meant.
+    pub(super) ineffective: Problems,
     /// The definitions, boxes and sites that stay although the folder lacks them.
     pub(super) notes: Vec<String>,
     /// The secrets and devices that stay in use although the folder lacks them.
@@ -91,7 +93,7 @@ pub(in crate::commands) fn apply(
     arguments: &ConfigApplyArgs,
 ) -> Result<(), CommandError> {
     let mut problems = Problems::new();
-    let folder = Folder::read(&arguments.folder, &mut problems)?;
+    let folder = Folder::read(client, &arguments.folder, &mut problems)?;
     if folder.converge.is_none() && !arguments.overwrite.is_empty() {
         return Err(CommandError::Usage(
             "--overwrite needs a table of devices, or [converge], in the folder".to_owned(),
@@ -102,7 +104,7 @@ pub(in crate::commands) fn apply(
     let size = counted(shown.steps.len() as u64, "change");
     let tell = |text: &str| if output.json { Ok(()) } else { output::line(text) };
     if shown.steps.is_empty() {
-        let is_equal = shown.kept.is_empty() && shown.exceptions.is_empty();
+        let is_equal = shown.kept.is_empty() && shown.exceptions.is_empty() && shown.ineffective.is_empty();
         return tell(if is_equal { "the cluster matches the folder" } else { "no changes to apply" });
     }
     shown.check_discards(&arguments.discard, UNCHANGED)?;
@@ -139,13 +141,14 @@ fn carry_out(
     for (steps, through) in [(early, Stage::Replacements), (late, Stage::MoveEnds)] {
         let progress = ProgressBar::new(steps.len() as u64);
         for (subject, request) in steps.into_iter().filter_map(|step| Some((step.subject, step.request?))) {
-            let response = client.ask(request.repeatable()).inspect_err(|_| {
-                progress.finish_and_clear();
-                eprintln!(
-                    "stopped at {}, after {done} of {size}; run the command again to continue",
-                    printable(&subject)
-                );
-            })?;
+            let response =
+                client.ask(request.header("twinmesh-via", "config-apply").repeatable()).inspect_err(|_| {
+                    progress.finish_and_clear();
+                    eprintln!(
+                        "stopped at {}, after {done} of {size}; run the command again to continue",
+                        printable(&subject)
+                    );
+                })?;
             progress
                 .suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default(), &plan.warnings))?;
             progress.inc(1);
@@ -175,8 +178,10 @@ fn plan<'a>(
     }
     plan.steps.extend(chain.archive_steps()?);
     plan.steps.extend(chain.box_steps(&folder.rows, &mut problems));
-    if problems.is_empty() && !plan.steps.is_empty() {
-        plan.warnings.extend(new_twins::check(client, folder, &chain, arguments.prune, &mut problems)?);
+    plan.ineffective.clone_from(&folder.warnings);
+    if problems.is_empty() {
+        hand_edits::mark(client, &mut plan.steps);
+        new_twins::check(client, folder, &chain, arguments.prune, &mut plan, &mut problems)?;
     }
     let settings = folder.converge.as_ref().filter(|_| problems.is_empty());
     let planned = settings
@@ -189,6 +194,7 @@ fn plan<'a>(
     check_problems(problems, UNCHANGED)?;
     plan.notes
         .extend(deletions.iter().map(|step| format!("{} is not in the folder; --prune deletes it", step.subject)));
+    plan.notes.extend(folder.totals.iter().map(|place| format!("{place} is skipped as a row of totals")));
     Ok((plan, convergence))
 }
 
@@ -216,7 +222,8 @@ impl Plan {
         for note in self.notes.iter().chain(&self.kept) {
             eprintln!("note: {}", printable(note));
         }
-        crate::commands::preview::warn(&self.warnings, false)
+        let ineffective = self.ineffective.iter().map(|(place, why)| format!("{place}: {why}"));
+        crate::commands::preview::warn(&ineffective.chain(self.warnings.clone()).collect::<Vec<_>>(), false)
     }
 
     /// Fails if a step would lose something that is not `allowed`.

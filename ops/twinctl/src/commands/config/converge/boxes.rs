@@ -8,7 +8,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::value::Members;
 
 use super::summary::Effect;
-use super::survey::Survey;
+use super::survey::{Entrance, Survey};
 use super::twin::Twin;
 use crate::commands::config::device_table::{DeviceRow, Field};
 use crate::commands::config::maps::maps_in;
@@ -48,12 +48,29 @@ impl Survey<'_> {
         }
     }
 
+    /// Does the row take effect only through a box's maps?
+    fn needs_box(&self, row: &DeviceRow) -> bool {
+        row.has(Field::Modbus) || matches!(self.calibrated.get(&row.id), Some(Entrance::Gateway(_)))
+    }
+
+    /// Refuses a row without a box, and an offset for a device whose readings pass none.
+    fn check_box(&self, row: &DeviceRow) -> Result<(), String> {
+        let site = &row.site;
+        let is_box =
+            |name| self.boxes.get(site).into_iter().flatten().any(|id| id.as_str() == format!("{name}@{site}"));
+        match self.calibrated.get(&row.id) {
+            Some(Entrance::Gateway(Some(name))) if !row.has(Field::Modbus) && !is_box(name) => Err(format!(
+                "no map would apply the offset: the device reports through gateway {name}, which is no box of the folder, and no \
+                 template's `messages` reads the property"
+            )),
+            _ => self.box_of(row).map(drop),
+        }
+    }
+
     pub(super) fn compare_boxes(&mut self) {
         let target = self.target;
-        for row in
-            target.folder.devices.values().filter(|row| row.needs_box() && !target.archived.contains(row.site.as_str()))
-        {
-            let problem = self.box_of(row).err();
+        for row in target.folder.devices.values().filter(|row| !target.archived.contains(row.site.as_str())) {
+            let problem = self.needs_box(row).then(|| self.check_box(row)).and_then(Result::err);
             self.found.problems.extend(problem.map(|why| (row.place.clone(), why)));
         }
         for twin in std::mem::take(&mut self.deferred).into_values().filter(Twin::is_box) {
@@ -70,7 +87,7 @@ impl Survey<'_> {
         let mut places = BTreeMap::new();
         for (row, id) in self.listed.get(&twin.site).into_iter().flatten() {
             let row = &target.folder.devices[*row];
-            if row.needs_box() && self.box_of(row) == Ok(&twin.id) {
+            if (row.has(Field::Modbus) || row.has(Field::Offset)) && self.box_of(row) == Ok(&twin.id) {
                 places.insert(row.name(), &row.place);
                 let added = add_row(&mut maps, row, id).and_then(|part| {
                     target
@@ -79,7 +96,8 @@ impl Survey<'_> {
                         .then_some(())
                         .ok_or_else(|| format!("add \"{part}\" to `desired` in [converge]"))
                 });
-                self.found.problems.extend(added.err().map(|why| (row.place.clone(), why)));
+                let problem = added.err().filter(|_| self.needs_box(row));
+                self.found.problems.extend(problem.map(|why| (row.place.clone(), why)));
             }
         }
         *desired = Members::deserialize(&maps).unwrap_or_default();
@@ -96,8 +114,7 @@ impl Survey<'_> {
         let listed = self.listed.get(&twin.site);
         // A listed device may go to another box, or may have been replaced by hand.
         let has_unit = |id: &TwinId| {
-            listed.is_some_and(|rows| rows.contains_key(id))
-                && !target.folder.devices[id].members(Field::Modbus).is_empty()
+            listed.is_some_and(|rows| rows.contains_key(id)) && target.folder.devices[id].has(Field::Modbus)
         };
         let kept = polled(&maps, &twin.site);
         for id in &self.polled_by_folder(twin) {
@@ -138,7 +155,10 @@ fn add_row(maps: &mut Value, row: &DeviceRow, id: &TwinId) -> Result<&'static st
     let offset = row.members(Field::Offset);
     if unit.is_empty() && maps["modbus"]["units"][row.name()].is_null() {
         let mqtt = maps.get_mut("mqtt").and_then(Value::as_object_mut).filter(|all| !all.is_empty());
-        for map in mqtt.ok_or("an offset needs a Modbus unit, or an MQTT map on the site's box")?.values_mut() {
+        for map in mqtt
+            .ok_or("an offset needs a Modbus unit, an MQTT map on the site's box, or a template's `messages`")?
+            .values_mut()
+        {
             *member(member(map, "offsets")?, id.as_str())? = json!(offset);
         }
         return Ok("mqtt");

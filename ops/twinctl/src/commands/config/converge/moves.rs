@@ -127,7 +127,10 @@ impl<'a> Survey<'a> {
         }
         // A replacement overwrites the twin, and the next survey converges it.
         if old.is_some_and(|old| old.site == twin.site) {
-            self.found.writes.values_mut().for_each(|writes| drop(writes.pop_if(|write| write.id == twin.id)));
+            self.found.writes.retain(|_, writes| {
+                writes.pop_if(|write| write.id == twin.id);
+                !writes.is_empty()
+            });
         }
     }
 

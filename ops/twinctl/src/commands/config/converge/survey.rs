@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_json::json;
 use twin_automation::{Definitions, InitialValues};
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::{MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
 use twin_core::rules::check_section;
@@ -58,7 +58,17 @@ pub(super) struct Survey<'a> {
     pub(super) boxes: BTreeMap<SiteId, Vec<TwinId>>,
     /// The twins that the plan deletes.
     pub(super) leaving: BTreeSet<TwinId>,
+    /// The way of each row's readings, if the row has offsets.
+    pub(super) calibrated: BTreeMap<&'a TwinId, Entrance>,
     pub(super) found: Findings,
+}
+
+/// The way by which a device's readings reach the cluster.
+pub(super) enum Entrance {
+    /// A template's `messages`, which applies its offsets.
+    Messages,
+    /// This gateway, or for a device that none serves yet, its box.
+    Gateway(Option<String>),
 }
 
 impl<'a> Survey<'a> {
@@ -72,6 +82,7 @@ impl<'a> Survey<'a> {
             listed: BTreeMap::new(),
             boxes: BTreeMap::new(),
             leaving: BTreeSet::new(),
+            calibrated: BTreeMap::new(),
             found: Findings::default(),
         }
     }
@@ -123,7 +134,12 @@ impl<'a> Survey<'a> {
     pub(super) fn pinned(&self, twin: &Twin) -> Values {
         let mut values = twin.values.clone();
         if twin.etag.is_some() {
-            values.pin(&self.target.converging(self.stored.initial_values(&twin.id, &twin.site, &values.tags)));
+            let mut stored = self.target.converging(self.stored.initial_values(&twin.id, &twin.site, &values.tags));
+            // A box that was accepted again gets no maps from its templates, so nobody has removed them.
+            if twin.is_box() && values.applied.desired.is_empty() {
+                stored.desired.retain(|name, _| values.desired.contains_key(name));
+            }
+            values.pin(&stored);
         }
         values
     }
@@ -169,6 +185,9 @@ impl<'a> Survey<'a> {
         if offset != start.applied.offset && twin.etag.is_some() {
             self.found.recalibrated.insert(twin.id.clone());
         }
+        if let Some((row, offset)) = row.zip(offset.as_ref()) {
+            self.calibrated.insert(&row.id, self.entrance(twin, &stages[2].tags, offset));
+        }
         // The box has the offset by the last stage.
         stages[2].applied.offset = offset;
         // While the templates say what was last applied, a twin needs no hashes.
@@ -177,6 +196,21 @@ impl<'a> Survey<'a> {
             self.plan_writes(twin, &stages, place);
         }
         std::mem::take(&mut stages[2].tags)
+    }
+
+    fn entrance(&self, twin: &Twin, tags: &Members, offset: &Members) -> Entrance {
+        let definitions = &self.target.definitions;
+        let map = definitions
+            .templates_of(&twin.id, &twin.site, tags)
+            .into_iter()
+            .find_map(|name| definitions.message_map(name));
+
+        let is_mapped = map.is_some_and(|map| offset.keys().all(|property| map.values.reports(property)));
+        if is_mapped && twin.gateway.as_deref().is_none_or(|gateway| gateway == MQTT_GATEWAY) {
+            Entrance::Messages
+        } else {
+            Entrance::Gateway(twin.gateway.clone())
+        }
     }
 
     fn plan_writes(&mut self, twin: &Twin, stages: &[Values; 3], place: &Place) {

@@ -22,6 +22,8 @@ pub(super) struct Twin {
     pub(super) is_connected: bool,
     /// The device has been heard at some time.
     pub(super) is_installed: bool,
+    /// The gateway that serves the device.
+    pub(super) gateway: Option<String>,
     pub(super) values: Values,
 }
 
@@ -32,6 +34,7 @@ struct Item {
     etag: String,
     state: String,
     heard: Option<String>,
+    gateway: Option<String>,
     tags: Members,
     #[serde(flatten)]
     desired: Members,
@@ -39,7 +42,15 @@ struct Item {
 
 impl Twin {
     pub(super) fn absent(id: TwinId, site: SiteId) -> Self {
-        Self { id, site, etag: None, is_connected: false, is_installed: false, values: Values::default() }
+        Self {
+            id,
+            site,
+            etag: None,
+            is_connected: false,
+            is_installed: false,
+            gateway: None,
+            values: Values::default(),
+        }
     }
 
     pub(super) fn is_box(&self) -> bool {
@@ -60,7 +71,7 @@ pub(super) fn each(
     let columns: Vec<_> =
         desired.iter().enumerate().map(|(at, name)| format!(", properties.desired.[[{name}]] AS d{at}")).collect();
     let query = format!(
-        "SELECT deviceId AS id, site, etag, connectionState AS state, lastActivityTime AS heard, tags{} FROM devices",
+        "SELECT deviceId AS id, site, etag, connectionState AS state, lastActivityTime AS heard, gateway, tags{} FROM devices",
         columns.concat()
     );
     let style = ProgressStyle::with_template("{spinner} compared {human_pos} twins with the folder ({elapsed})");
@@ -86,6 +97,7 @@ pub(super) fn each(
             etag: Some(item.etag),
             is_connected,
             is_installed: item.heard.is_some(),
+            gateway: item.gateway,
             values,
         })
     })

@@ -1,0 +1,152 @@
+//! The tags and properties that definitions read. They give a table's headers their case and units, and show likely typos.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use twin_price_list::is_near_miss;
+use twin_words::Language;
+
+use super::folder::Problems;
+use super::toml_file::FolderDefinition;
+
+/// The tags that Twinmesh reads itself.
+const BUILT_IN: [&str; 4] = ["tags.title", "tags.model", "site.tags.locale", "site.tags.temperatureUnit"];
+
+/// Names are as in a table of devices, such as `tags.limit` or `offset.temperature`. Those of sites begin with `site.`.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    /// The names that are read, each with the texts that conditions compare it with.
+    read: BTreeMap<String, BTreeSet<String>>,
+    /// The values that templates give.
+    given: BTreeMap<String, Value>,
+    /// The units of the names that hold numbers. One is empty if a template states none.
+    units: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// Calls `visit` with each value that has no members, and its dotted name below `at`.
+pub(super) fn each_leaf<'a>(at: &str, value: &'a Value, visit: &mut impl FnMut(&str, &'a Value)) {
+    match value {
+        Value::Object(members) => members.iter().for_each(|(name, one)| each_leaf(&format!("{at}.{name}"), one, visit)),
+        Value::Null => {}
+        leaf => visit(at, leaf),
+    }
+}
+
+impl Names {
+    /// `definitions` are bodies, each with whether it is a template's.
+    pub(super) fn of<'a>(definitions: impl Iterator<Item = (&'a Value, bool)>) -> Self {
+        let mut names =
+            Self { read: BUILT_IN.map(|name| (name.to_owned(), BTreeSet::new())).into(), ..Self::default() };
+
+        for (body, is_template) in definitions {
+            names.scan(body);
+            if is_template {
+                names.add_template(body);
+            }
+        }
+        names
+    }
+
+    /// Finds the names in all conditions and placeholders.
+    fn scan(&mut self, value: &Value) {
+        let text = match value {
+            Value::Object(members) => return members.values().for_each(|member| self.scan(member)),
+            Value::Array(items) => return items.iter().for_each(|item| self.scan(item)),
+            value => value.as_str().unwrap_or_default(),
+        };
+
+        let mut compared = None;
+        for (at, part) in text.split(['\'', '"']).enumerate() {
+            if let Some(name) = compared.clone().filter(|_| at % 2 == 1) {
+                self.read.entry(name).or_default().insert(part.to_owned());
+                continue;
+            }
+            let words = part.split(|c: char| !c.is_alphanumeric() && !"._".contains(c));
+            for word in words.filter(|word| !["", "in", "nin", "not"].contains(&word.to_lowercase().as_str())) {
+                let name = word.replace("properties.reported.", "offset.");
+                compared =
+                    ["tags.", "site.tags.", "offset."].iter().any(|start| name.starts_with(start)).then_some(name);
+                compared.iter().for_each(|name| _ = self.read.entry(name.clone()).or_default());
+            }
+        }
+    }
+
+    fn add_template(&mut self, body: &Value) {
+        for section in ["tags", "desired"] {
+            each_leaf(section, &body[section], &mut |name, value| {
+                _ = self.given.entry(name.to_owned()).or_insert_with(|| value.clone())
+            });
+        }
+
+        for (property, description) in body["properties"].as_object().into_iter().flatten() {
+            let unit = description["unit"].as_str();
+            let tags = ["minTag", "maxTag"].into_iter().filter_map(|member| description[member].as_str());
+            let names = tags.map(|tag| format!("tags.{tag}")).chain([format!("offset.{property}")]);
+
+            for name in names.chain(unit.map(|_| format!("desired.{property}"))) {
+                self.units.entry(name.clone()).or_default().insert(unit.unwrap_or_default().to_owned());
+                self.read.entry(name).or_default();
+            }
+        }
+    }
+
+    /// A header's name as the definitions spell it, unless they have it as typed. Capitals say nothing of an unknown name's case.
+    pub(super) fn spelled(&self, prefix: &str, header: &str) -> String {
+        let (section, rest) = header.split_once('.').unwrap_or((header, ""));
+        let typed = format!("{prefix}{}.{rest}", section.to_lowercase());
+        let known = || self.read.keys().chain(self.given.keys());
+
+        let same =
+            known().find(|known| **known == typed).or_else(|| known().find(|known| known.eq_ignore_ascii_case(&typed)));
+        same.cloned().unwrap_or_else(|| if header == header.to_uppercase() { typed.to_lowercase() } else { typed })
+    }
+
+    /// A value that a template gives.
+    pub(super) fn given(&self, name: &str) -> Option<&Value> {
+        self.given.get(name)
+    }
+
+    /// The unit of a number; empty if templates differ. `None`: no template says that the name holds a number.
+    pub(super) fn unit(&self, name: &str) -> Option<&str> {
+        let units = self.units.get(name)?;
+        Some(units.first().filter(|_| units.len() == 1).map_or("", String::as_str))
+    }
+
+    /// Warns of a name that nothing reads, if it nearly matches one that is read.
+    pub(super) fn check_name(&self, name: &str) -> Option<String> {
+        // The prefixes are compared apart, so that short names do not count as long ones.
+        let (prefix, own) = name.rsplit_once('.')?;
+        let is_meant = |known: &&String| {
+            known.rsplit_once('.').is_some_and(|known| known.0 == prefix && is_near_miss(known.1, own))
+        };
+
+        let meant = self.read.keys().find(is_meant).filter(|_| !self.read.contains_key(name))?;
+        Some(format!("nothing reads {name}; did you mean {meant}?"))
+    }
+
+    /// Warns of a language or unit that is unknown, and of a text that nearly matches one in a condition.
+    pub(super) fn check_value(&self, name: &str, text: &str) -> Option<String> {
+        let is_scale = || ["C", "F"].contains(&text.trim_start_matches('°').to_uppercase().as_str());
+        if name == "site.tags.locale" && Language::of(text).is_none() {
+            let known: Vec<&str> = Language::all().map(Language::code).collect();
+            return Some(format!(
+                "the language {text:?} is unknown, so English is used; known are {}",
+                known.join(", ")
+            ));
+        } else if name == "site.tags.temperatureUnit" && !is_scale() {
+            return Some(format!("the temperature unit {text:?} is unknown, and is ignored; known are C and F"));
+        }
+
+        let compared = self.read.get(name).filter(|compared| !compared.contains(text))?;
+        let meant = compared.iter().find(|known| is_near_miss(known, text))?;
+        Some(format!("no condition compares {name} with {text:?}; did you mean {meant:?}?"))
+    }
+
+    /// Warns of the likely typos in a template's tags.
+    pub(super) fn check_template(&self, template: &FolderDefinition, warnings: &mut Problems) {
+        each_leaf("tags", &template.body["tags"], &mut |name, value| {
+            let warning = self.check_name(name).or_else(|| self.check_value(name, value.as_str()?));
+            warnings.extend(warning.map(|why| (template.place(&format!("/{}", name.replace('.', "/"))), why)));
+        });
+    }
+}

@@ -1,0 +1,107 @@
+//! The parts of a folder that would have no effect, and the edits by hand that it reverts.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::config::{APPLY, edit, with_folder, write};
+use crate::live_node::LiveNode;
+
+fn applied() -> LiveNode {
+    let node = with_folder("../../examples/chain");
+    node.succeed(APPLY);
+    node
+}
+
+#[test]
+fn a_part_without_effect_is_named_with_its_line_in_every_run() {
+    let node = applied();
+    let store_rule =
+        "[rule.fan]\nrun = 'store'\nwhen = 'properties.reported.temperature > 8'\ndesired.fan = true\n[template.door]";
+
+    for (file, old, new, warning) in [
+        ("devices.csv", "was,", "tags.limits,", "devices.csv:1: nothing reads tags.limits; did you mean tags.limit?"),
+        ("devices.csv", "offset.temperature", "offset.temprature", "devices.csv:1: nothing reads offset.temprature"),
+        ("sites.csv", "tags.region", "tags.locale", r#"sites.csv:2: the language "north" is unknown"#),
+        ("sites.csv", "tags.region", "tags.temperatureUnit", r#"sites.csv:2: the temperature unit "north" is unknown"#),
+        ("devices.toml", r#"kind = "label" }"#, r#"kind = "lable" }"#, r#"did you mean "label"?"#),
+        (
+            "devices.toml",
+            r#"kind = "label" }"#,
+            "kind = 'label' }\ndesired.price = -1",
+            "would get no values from its templates",
+        ),
+        ("devices.toml", "[template.door]", store_rule, "devices.toml:22: rule fan may not write /fan in 3 sites"),
+    ] {
+        let original = fs::read_to_string(node.operator.path("chain").join(file)).unwrap();
+        edit(&node, file, old, new);
+        for _ in 0..2 {
+            let ran = node.run(&format!("{APPLY} --discard coverage"));
+            assert!(ran.stderr.contains(warning) && !ran.stdout.contains("matches"), "{warning}: {ran:?}");
+        }
+
+        write(&node, file, &original);
+        assert!(!node.run(&format!("{APPLY} --prune --discard coverage,state")).stderr.contains(warning));
+    }
+}
+
+#[test]
+fn a_template_that_loses_to_its_former_name_is_named_until_that_is_pruned() {
+    let node = applied();
+    edit(&node, "devices.toml", "[template.fridge]", "[template.milk]");
+    edit(&node, "devices.toml", "max = 8", "max = 6");
+
+    for _ in 0..2 {
+        node.fail(APPLY, 0, "devices.toml:9: properties.temperature.max of template milk has no effect");
+    }
+    node.succeed(&format!("{APPLY} --prune --discard coverage,readings,state"));
+    assert_eq!(node.read("twins/store-1-fridge-1/description")["properties"]["temperature"]["max"], 6);
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+}
+
+#[test]
+fn the_table_of_sites_states_the_editable_properties() {
+    let node = applied();
+    write(
+        &node,
+        "fans.toml",
+        "[rule.fan]\nrun = 'store'\nwhen = 'properties.reported.temperature > 8'\ndesired.fan = true\n",
+    );
+    write(&node, "fans.csv", "site,editable\nstore-1,fan\nstore-2,\"/fan, /price\"\nstore-3,/price\n");
+
+    node.fail(APPLY, 0, "fans.toml:2: rule fan may not write /fan in 1 site, such as store-3");
+    assert_eq!(node.read("sites/store-2/edit-policy")["editable"], json!(["/fan", "/price"]));
+    edit(&node, "fans.csv", "3,/price", "3,/fan");
+    node.succeed(APPLY);
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+}
+
+#[test]
+fn an_offset_is_applied_by_a_templates_messages_or_else_refused() {
+    let node = with_folder("tests/chain-without-convergence");
+    fs::remove_file(node.operator.path("chain/boxes.toml")).unwrap();
+    write(&node, "probes.csv", "site,device,offset.temperature\nstore-1,probe-1,0.5\n");
+    node.fail(APPLY, 1, "probes.csv:2: ");
+
+    write(&node, "probes.toml", "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }\n");
+    node.succeed(APPLY);
+    node.post("templates/probe/messages", json!({"id": "store-1-probe-1", "t": 4}));
+    assert_eq!(node.read("twins/store-1-probe-1")["properties"]["reported"]["temperature"], 4.5);
+}
+
+#[test]
+fn the_plan_names_who_has_edited_what_it_reverts_and_the_audit_log_keeps_it() {
+    let node = applied();
+    node.succeed("site put store-1 --title Cassel");
+    let by_hand = r#"{"where":"tags.kind='door'","when":"properties.reported.contact=false","for":"9m","alarm":{}}"#;
+    node.put("rules/door-open", by_hand.parse().unwrap());
+    edit(&node, "sites.csv", "Bremen Station", "Bremen");
+
+    let plan = node.succeed(APPLY);
+    let marked: Vec<_> = plan.split("\n~ ").map(|step| step.contains("edited by hand, by admin at 20")).collect();
+    assert_eq!(marked, [true, false, true], "{plan}");
+
+    let log = node.read("audit?kind=changes");
+    let entry = log["entries"].as_array().unwrap().iter().find(|entry| entry["target"] == "/api/v1/rules/door-open");
+    assert_eq!([&entry.unwrap()["via"], &entry.unwrap()["former"]["for"]], ["config-apply", "PT9M"]);
+}

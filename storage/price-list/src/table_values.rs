@@ -1,0 +1,163 @@
+//! Gives the columns of a [`Table`] their types, number formats and order of dates, as in a price list. Nothing is guessed.
+
+use twin_core::value::{Number, Value};
+
+use crate::columns::{Column, ColumnRole};
+use crate::dates::with_month_number;
+use crate::options::ColumnType;
+use crate::problem::{ListProblem, quoted};
+use crate::respelled::{DateOrder, NumericDate, is_iso_date, proven_order, without_time};
+use crate::sheet::{Cell, CellKind};
+use crate::table::Table;
+use crate::typing::{convert, decimal_mark};
+
+/// A whole number of so many digits is a barcode or a serial number.
+const CODE_DIGITS_MIN: usize = 8;
+
+/// The value of a cell; `None`: it is empty.
+pub type CellValue = Result<Option<Value>, ListProblem>;
+
+/// A cell, and its text as a number.
+struct NumberCell<'a> {
+    raw: Cell<'a>,
+    digits: String,
+    kind: CellKind,
+}
+
+impl<'a> NumberCell<'a> {
+    /// Removes the column's unit and leading zeros, and writes the minus sign as programs do.
+    fn of(raw: Cell<'a>, unit: &str) -> Self {
+        let letters =
+            |text: &str| text.replace('℃', "c").replace('℉', "f").replace(['°', 'º', ' ', '\u{a0}'], "").to_lowercase();
+        let (amount, suffix) =
+            raw.text.split_at(raw.text.rfind(|c: char| c.is_ascii_digit()).map_or(0, |last| last + 1));
+        let has_unit = !suffix.is_empty() && !unit.is_empty() && letters(suffix) == letters(unit);
+
+        let text = if has_unit || suffix == "-" { amount } else { raw.text };
+        let unsigned = text.trim_start_matches(['-', '\u{2013}', '\u{2212}']).trim_start();
+        let sign = "-".repeat(usize::from(unsigned != text) + usize::from(suffix == "-"));
+        let zeros = unsigned.as_bytes().windows(2).take_while(|two| two[0] == b'0' && two[1].is_ascii_digit()).count();
+
+        // A format that shows another unit is refused like a text with it.
+        let kind = match raw.kind {
+            CellKind::Labelled if has_unit => CellKind::Number,
+            CellKind::Labelled if !unit.is_empty() => CellKind::Plain,
+            kind => kind,
+        };
+        Self { raw, digits: format!("{sign}{}", unsigned[zeros..].replace("E+0", "e")), kind }
+    }
+
+    fn number(&self) -> Cell<'_> {
+        Cell { text: &self.digits, kind: self.kind }
+    }
+}
+
+/// The type of a column that nothing else decides about; `None`: it mixes numbers and text.
+fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
+    let is_code = |cell: Cell<'_>| {
+        let is_long = cell.text.len() >= CODE_DIGITS_MIN;
+        cell.is_code() && (is_long || !cell.text.starts_with('+'))
+            || is_long && cell.text.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    let numbers = cells.iter().filter(|(_, cell)| cell.number().spelling().is_some()).count();
+
+    if cells.iter().all(|(_, cell)| cell.raw.boolean().is_some()) {
+        Some(ColumnType::Boolean)
+    } else if 2 * numbers < cells.len() || cells.iter().any(|(_, cell)| is_code(cell.raw)) {
+        Some(ColumnType::Text)
+    } else {
+        (numbers == cells.len()).then_some(ColumnType::Number(None))
+    }
+}
+
+impl Table {
+    /// The values of a column, one for each of [`Self::rows`]. Its numbers may be followed by `unit`.
+    ///
+    /// # Errors
+    /// The column has no single type or decimal mark.
+    pub fn values(&self, at: usize, known: Option<ColumnType>, unit: &str) -> Result<Vec<CellValue>, ListProblem> {
+        let header = self.sheet.cell(0, at).text;
+        let cell = |row: usize| match self.sheet.cell(row, at) {
+            // Such a number is too small to be a rounded id.
+            cell if matches!(known, Some(ColumnType::Number(_))) && cell.text.contains("E+0") => Ok(Some(cell)),
+            _ => self.cell(row, at),
+        };
+        let cells = self.rows.iter().map(|row| Ok(cell(*row)?.map(|cell| NumberCell::of(cell, unit))));
+        let cells: Vec<Result<_, ListProblem>> = cells.collect();
+        let lines = self.rows.iter().map(|row| self.line(*row));
+        let filled: Vec<_> =
+            lines.clone().zip(&cells).filter_map(|(line, cell)| Some((line, cell.as_ref().ok()?.as_ref()?))).collect();
+
+        let mixed = || {
+            self.problem(0, format!("column {header} mixes numbers and text: correct it, or end its header in :text"))
+        };
+        let column_type = match known.or_else(|| type_of(&filled)).ok_or_else(mixed)? {
+            ColumnType::Number(None) => {
+                let mark = decimal_mark(filled.iter().map(|(line, cell)| (*line, cell.number())), None);
+                let remedy = "use one decimal mark and no thousands separator, and add a zero to three decimals";
+                ColumnType::Number(
+                    mark.map_err(|one| ListProblem { detail: format!("{header}: {}; {remedy}", one.detail), ..one })?,
+                )
+            }
+            other => other,
+        };
+
+        let column = Column {
+            header: header.to_owned(),
+            role: ColumnRole::Ignored,
+            is_role_given: true,
+            given_type: Some(column_type),
+        };
+        let value = |(line, cell): (u64, Result<Option<NumberCell<'_>>, ListProblem>)| {
+            let Some(cell) = cell? else { return Ok(None) };
+            let cell = if matches!(column_type, ColumnType::Number(_)) { cell.number() } else { cell.raw };
+            Ok(Some(match convert(cell, &column, column_type).map_err(|problem| problem.at_line(line))? {
+                // pandas writes 3 as 3.0 in a column with empty cells.
+                Value::Number(Number::Float(number)) => {
+                    Value::Number(number.to_string().parse().map_or(Number::Float(number), Number::Integer))
+                }
+                value => value,
+            }))
+        };
+        Ok(lines.zip(cells).map(value).collect())
+    }
+
+    /// Finds the order of day and month in some columns of dates.
+    pub fn dates(&self, columns: &[usize]) -> TableDates {
+        let texts = columns.iter().flat_map(|column| self.rows.iter().map(|row| self.sheet.cell(*row, *column).text));
+        TableDates(proven_order(
+            texts.flat_map(days).filter(|day| !is_iso_date(day) && NumericDate::parse(day).is_some()),
+        ))
+    }
+}
+
+/// The day in a cell, or the first and the last day of its period. Data tools add the time of midnight.
+fn days(text: &str) -> impl Iterator<Item = &str> {
+    let is_dashed = text.matches('-').count() == 1;
+    let separator = ["..", "\u{2013}", " - ", " to ", " bis "].into_iter().find(|one| text.contains(one));
+    text.splitn(2, separator.unwrap_or(if is_dashed { "-" } else { ".." })).map(str::trim).map(|day| {
+        let date = without_time(day);
+        if day[date.len()..].chars().all(|c| "T 0:.Z".contains(c)) { date } else { day }
+    })
+}
+
+/// Reads the dates of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct TableDates(Option<DateOrder>);
+
+impl TableDates {
+    /// Writes a day as `2027-03-15`, and a period as `FIRST..LAST`. The error names the remedy.
+    pub fn to_iso(self, text: &str) -> Result<String, String> {
+        let convert = |day: &str| {
+            if let Some(numbers) = with_month_number(day) {
+                return NumericDate::parse(&numbers)?.to_iso(DateOrder::DayFirst);
+            }
+            NumericDate::parse(day)?.to_iso(self.0.or_else(|| proven_order([day].into_iter()))?)
+        };
+        let unclear = |day| {
+            format!("{} is not a date, or its day and month could be swapped: write it like 2027-03-15", quoted(day))
+        };
+        let days = days(text).map(|day| convert(day).ok_or_else(|| unclear(day)));
+        Ok(days.collect::<Result<Vec<_>, _>>()?.join(".."))
+    }
+}
