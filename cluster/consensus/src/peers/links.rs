@@ -26,7 +26,7 @@ use super::requests::OnPeerRequest;
 use super::threads::PeerRuntime;
 use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::boxed_future;
-use crate::limits::{DISK_CONDITION_TTL, PEER_CONNECT_TIMEOUT};
+use crate::limits::{DISK_CONDITION_TTL, PEER_CONNECT_TIMEOUT, PEER_ROUND_TRIP_EXCESS_MAX};
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -88,6 +88,12 @@ pub(super) enum TrafficKind {
 
 /// A connection to a node, opened by the first stream that needs it.
 type ConnectionSlot = Arc<tokio::sync::Mutex<Option<Connection>>>;
+
+/// After a pause of this process, QUIC may take the pause for a round trip. Its timeouts then last for minutes, and it would
+/// not notice that the peer has restarted.
+fn is_usable(connection: &Connection) -> bool {
+    connection.close_reason().is_none() && connection.rtt() < connection.min_rtt() + PEER_ROUND_TRIP_EXCESS_MAX
+}
 
 impl PeerLinks {
     /// Binds the endpoint at `addr`. Connections are accepted once [`PeerLinks::run`] is called. `registry` is the
@@ -272,7 +278,7 @@ impl PeerLinks {
     async fn connection(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
         let slot = Arc::clone(self.inner.links.lock().entry((to, carries)).or_default());
         let mut slot = slot.lock_owned().await;
-        if let Some(connection) = slot.as_ref().filter(|connection| connection.close_reason().is_none()) {
+        if let Some(connection) = slot.as_ref().filter(|connection| is_usable(connection)) {
             return Ok(connection.clone());
         }
         let peers = self.clone();

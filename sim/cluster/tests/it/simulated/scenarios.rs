@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
 use twin_sim_cluster::{Fault, Plan, Workload, run, scenario, start_agent};
 use twin_sim_kernel::{Disk, DiskState};
-use twin_workloads::ledger::{report, retry};
+use twin_workloads::ledger::{Deadline, report, retry, set_deadline};
 
 #[twin_sim_kernel::test]
 fn a_write_survives_a_power_cut_of_the_leader() {
@@ -186,6 +186,37 @@ fn a_dead_device_stays_offline_if_its_box_loses_power_just_after_noticing() {
             machine.cut_power();
             machine.restart();
             assert!((0..10).all(|_| is_offline(400)), "phase {phase}");
+        }
+    });
+}
+
+#[twin_sim_kernel::test]
+fn a_paused_node_soon_reaches_a_leader_that_has_restarted_meanwhile() {
+    scenario(Plan::default(), |world| {
+        let lead =
+            || retry("choosing the leader", || world.office.at(1).attempt("POST", "nodes/n1/prefer", Value::Null));
+        let [leader, standby] = [0, 2].map(|node| world.node(node));
+
+        // The order in which a resumed node sees its timers and packets is random.
+        for _ in 0..4 {
+            lead();
+            world.await_health();
+
+            // The leader's acknowledgements wait in the standby's socket, which makes their round trip very long.
+            let [first, second] = [leader, standby].map(|node| node.process().unwrap());
+            first.pause();
+            sleep(Duration::from_millis(600));
+            second.pause();
+            first.resume();
+            sleep(Duration::from_millis(100));
+            leader.kill();
+            leader.restart();
+            sleep(Duration::from_secs(21));
+            lead();
+
+            second.resume();
+            set_deadline(Deadline::After(Duration::from_secs(15)));
+            world.await_health();
         }
     });
 }
