@@ -64,7 +64,7 @@ fn run_first_store(agent: &Agent, minute: u64) {
 }
 
 #[twin_sim_kernel::test]
-#[ignore = "takes ten minutes in an optimised build"]
+#[ignore = "takes five minutes in an optimised build"]
 fn three_days_of_a_healthy_chain_send_no_e_mail() {
     twin_sim_kernel::set_time_limit(Duration::from_secs(73 * 3600));
     scenario(Plan { nodes: 1, delivery_speedup: 1, ..Plan::default() }, |world| {
@@ -104,7 +104,13 @@ fn three_days_of_a_healthy_chain_send_no_e_mail() {
                 }
                 // Idle heartbeats would take most of the run's time, so the cluster grows late.
                 (71, 10) => _ = ["n2", "n3"].map(|name| world.add_node(name)),
-                // The boxes know only the address of this node, which redirects them once it is back.
+                // A box learns the new nodes' addresses when it connects.
+                (71, 20) => {
+                    for machine in world.machines().into_iter().filter(|machine| machine.name().starts_with("bs-")) {
+                        machine.cut_power();
+                        machine.restart();
+                    }
+                }
                 (71, 30) => world.node(0).cut_power(),
                 (71, 32) => world.node(0).restart(),
                 _ => {}
