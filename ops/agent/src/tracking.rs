@@ -84,7 +84,7 @@ impl LocalTwin {
         let ReportPatch { values, mut unknown, mut expired, measured_at, .. } = patch;
         self.track();
         let Some(tracking) = self.tracking.as_deref_mut() else { return Vec::new() };
-        let sample = Sample { values, gaps: Vec::new(), time: measured_at.map(Ok) };
+        let sample = Sample { values, time: measured_at.map(Ok), ..Sample::default() };
         let clock_fault = sample.clock_fault(now);
         unknown.extend(clock_fault.clone().map(|reason| (clock_path(), reason)));
         let parts = tracking.freshness.split(sample, &self.reported, tracking.arrival(now));

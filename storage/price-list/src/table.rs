@@ -36,8 +36,8 @@ impl Table {
         if workbook::is_workbook(bytes) {
             let sheets = workbook::read_all(bytes, None, is_header, SHEETS_MAX)?;
             let has_several = sheets.len() > 1;
-            let table = |(name, sheet)| Self { name: has_several.then_some(name), ..Self::of(sheet) };
-            return Ok(sheets.into_iter().map(table).collect());
+            let table = |(name, sheet)| Ok(Self { name: has_several.then_some(name), ..Self::of(sheet, is_header)? });
+            return sheets.into_iter().map(table).collect();
         }
 
         let (text, uncertain) = match encoding::decode(bytes, None) {
@@ -46,7 +46,7 @@ impl Table {
         };
         let Some((sheet, separator)) = csv_file::split(&text, is_header)? else { return Ok(Vec::new()) };
 
-        let table = Self { uncertain, ..Self::of(sheet) };
+        let table = Self { uncertain, ..Self::of(sheet, is_header)? };
         csv_file::check_widths(&table.sheet, separator, table.rows.iter().copied())?;
         Ok(vec![table])
     }
@@ -61,16 +61,21 @@ impl Table {
         Ok(tables.pop())
     }
 
-    fn of(sheet: Sheet) -> Self {
+    fn of(sheet: Sheet, is_header: IsHeader<'_>) -> Result<Self, ListProblem> {
+        let key = sheet.texts(0).position(|header| is_header(&[header, ""])).unwrap_or(0);
         let mut table = Self { name: None, rows: Vec::new(), totals: Vec::new(), sheet, uncertain: None };
+
         for row in 1..table.sheet.len() {
-            if table.is_totals(row) {
+            let key = table.sheet.cell(row, key);
+            if table.is_totals(row) && (key.is_placeholder() || is_total(key.text)) {
                 table.totals.push(table.line(row));
+            } else if table.is_totals(row) && row + 1 == table.sheet.len() {
+                return Err(table.problem(row, "the row could hold totals: remove it, or else move it up"));
             } else if !table.is_filler(row) {
                 table.rows.push(row);
             }
         }
-        table
+        Ok(table)
     }
 
     fn filled(&self, row: usize) -> impl Iterator<Item = (usize, &str)> {
@@ -91,9 +96,12 @@ impl Table {
         let is_comment = self.sheet.cell(row, 0).text.starts_with("# ")
             && (self.filled(row).count() == 1 || self.sheet.width(row) != self.sheet.width(0));
         let is_rule = |text: &str| text.chars().all(|c| "-=:+ `".contains(c));
-        is_comment
-            || self.filled(row).all(|(_, text)| is_rule(text))
-            || self.filled(row).all(|(column, text)| text.eq_ignore_ascii_case(self.sheet.cell(0, column).text))
+        // Ids may differ only in case.
+        let is_header = |(column, text): (usize, &str)| {
+            let header = self.sheet.cell(0, column).text;
+            text == header || text.eq_ignore_ascii_case(header) && self.filled(row).count() > 1
+        };
+        is_comment || self.filled(row).all(|(_, text)| is_rule(text)) || self.filled(row).all(is_header)
     }
 
     /// The header's cells.
@@ -130,8 +138,8 @@ impl Table {
 
     pub(crate) fn cell(&self, row: usize, column: usize) -> Result<Option<Cell<'_>>, ListProblem> {
         let cell = self.sheet.cell(row, column);
-        let fault = if self.sheet.uncomputed.get(&column) == Some(&self.line(row)) {
-            "is a formula that was not calculated: write values instead"
+        let fault = if let Some(line) = self.sheet.uncomputed.get(&column).filter(|line| **line <= self.line(row)) {
+            return Err(self.problem(row, "a formula was not calculated: write values instead").at_line(*line));
         } else if cell.is_error() {
             "is a spreadsheet's error value, or a number that it has rounded: format the column as text, and enter it again"
         } else if matches!(cell.kind, CellKind::Rounded | CellKind::Masked) {

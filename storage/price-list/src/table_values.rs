@@ -31,11 +31,13 @@ impl<'a> NumberCell<'a> {
             |text: &str| text.replace('℃', "c").replace('℉', "f").replace(['°', 'º', ' ', '\u{a0}'], "").to_lowercase();
         let (amount, suffix) =
             raw.text.split_at(raw.text.rfind(|c: char| c.is_ascii_digit()).map_or(0, |last| last + 1));
-        let has_unit = !suffix.is_empty() && !unit.is_empty() && letters(suffix) == letters(unit);
+        let is_degrees = suffix.trim() == "°" && unit.starts_with('°');
+        let has_unit = is_degrees || !suffix.is_empty() && !unit.is_empty() && letters(suffix) == letters(unit);
+        let ends_in_minus = suffix == "-" && !unit.is_empty();
 
-        let text = if has_unit || suffix == "-" { amount } else { raw.text };
+        let text = if has_unit || ends_in_minus { amount } else { raw.text };
         let unsigned = text.trim_start_matches(['-', '\u{2013}', '\u{2212}']).trim_start();
-        let sign = "-".repeat(usize::from(unsigned != text) + usize::from(suffix == "-"));
+        let sign = "-".repeat(usize::from(unsigned != text) + usize::from(ends_in_minus));
         let zeros = unsigned.as_bytes().windows(2).take_while(|two| two[0] == b'0' && two[1].is_ascii_digit()).count();
 
         // A format that shows another unit is refused like a text with it.
@@ -60,10 +62,12 @@ fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
             || is_long && cell.text.bytes().all(|byte| byte.is_ascii_digit())
     };
     let numbers = cells.iter().filter(|(_, cell)| cell.number().spelling().is_some()).count();
+    // A text such as `5 °C` may be meant as a number.
+    let words = cells.iter().filter(|(_, cell)| cell.raw.text.starts_with(char::is_alphabetic)).count();
 
     if cells.iter().all(|(_, cell)| cell.raw.boolean().is_some()) {
         Some(ColumnType::Boolean)
-    } else if 2 * numbers < cells.len() || cells.iter().any(|(_, cell)| is_code(cell.raw)) {
+    } else if numbers == 0 || 2 * words > cells.len() || cells.iter().any(|(_, cell)| is_code(cell.raw)) {
         Some(ColumnType::Text)
     } else {
         (numbers == cells.len()).then_some(ColumnType::Number(None))

@@ -44,6 +44,8 @@ impl UnknownValues {
         let time_error = sample.time.clone().and_then(Result::err);
         let clock_fault = freshness.as_ref().and_then(|(_, arrival)| sample.clock_fault(arrival.wall));
         let parts = match freshness {
+            _ if sample.is_stored && clock_fault.is_some() => return (Vec::new(), Vec::from_iter(clock_fault)),
+            _ if sample.is_stored => vec![(ReportOrigin::History, sample)],
             Some((freshness, arrival)) => freshness.split(sample, cache, arrival),
             None => vec![(ReportOrigin::Device, sample)],
         };

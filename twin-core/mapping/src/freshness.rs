@@ -94,7 +94,7 @@ impl Property {
         if origin == ReportOrigin::History || is_duplicate && is_unchanged {
             return origin;
         }
-        if origin == ReportOrigin::Device {
+        if origin == ReportOrigin::Device || own.is_none() {
             let time = own.map_or(arrival.wall.minus_ms(ARRIVAL_PRECISION_MS), |own| own.min(arrival.wall));
             self.newest = time.max(newest);
             self.measured_at = own.or(self.measured_at);

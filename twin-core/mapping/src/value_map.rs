@@ -83,6 +83,8 @@ pub struct Sample {
     pub gaps: Vec<Gap>,
     /// The reading's own time, or why it is unreadable.
     pub time: Option<Result<WallTime, String>>,
+    /// The reading came beside a live one, so it is history whatever its time says.
+    pub is_stored: bool,
 }
 
 impl Sample {
@@ -240,6 +242,11 @@ impl ValueMap {
                 items.extend(self.by_time(list)?);
             }
             (None, Some(list)) if list.len() == 1 && list[0].is_object() => return self.items(&list[0]),
+            (None, Some(list)) if list.len() <= EACH_MAX && list.iter().any(|one| self.list_in(one).is_some()) => {
+                for message in list {
+                    items.extend(self.items(message)?);
+                }
+            }
             (None, Some(list)) if list.first().is_some_and(Value::is_object) => items = self.by_time(list)?,
             (None, _) => items.push(Ok(payload)),
         }
@@ -301,17 +308,24 @@ impl ValueMap {
                 continue;
             };
 
-            let read = |item| history.check_fields(item, [].iter()).and_then(|()| history.read(item, property));
+            let is_absent = live.as_ref().map_or_else(|error| error.starts_with(NO_FIELDS), Sample::is_empty);
+            let read = |item| {
+                history.check_fields(item, [].iter())?;
+                Ok(Sample { is_stored: !is_absent, ..history.read(item, property)? })
+            };
             let stored = history.by_time(list).unwrap_or_else(|error| vec![Err(error)]);
             samples.extend(stored.into_iter().map(|item| item.and_then(read)));
-            samples.extend(live.ok().filter(|live| !live.is_empty()).map(Ok));
+            samples.extend((!is_absent).then_some(live));
         }
         samples
     }
 
-    /// The stored readings of a message. A list of anything but objects is an ordinary value.
+    /// The stored readings of a message. A list of anything but objects is an ordinary value, and so is one without times that `*` takes.
     fn history_in<'a>(&self, message: &'a Value) -> Option<&'a Vec<Value>> {
-        self.history.as_ref()?.list_in(message).filter(|list| list.iter().any(Value::is_object))
+        let history = self.history.as_ref()?;
+        let is_reading =
+            |item: &Value| history.time_of(item).is_some() || item.is_object() && !self.reported.contains_key("*");
+        history.list_in(message).filter(|list| list.iter().any(is_reading))
     }
 
     /// Fails with [`NO_FIELDS`] if a reading has none of the map's fields, nor of `others`.

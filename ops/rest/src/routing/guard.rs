@@ -144,7 +144,10 @@ async fn recorded(
     record.code =
         response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
     record.detail = response.request().extensions().get::<AuditDetail>().map(|detail| detail.0.clone());
-    record.former = response.request().extensions_mut().remove::<AuditFormer>().map(|former| former.0);
+    record.former = response.request().extensions_mut().remove::<AuditFormer>().map(|former| {
+        // The log is not encrypted, and a template may hold a password.
+        if rest.backups.key.is_some() { serde_json::json!({}) } else { former.0 }
+    });
     let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
     if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
         write_at_end(rest, record, ended).await;

@@ -146,6 +146,7 @@ mod tests {
     #[test]
     fn what_a_spreadsheet_made_of_ids_never_gets_onto_a_list() {
         assert_eq!(ids("id\n260012e5\n00E1\n007\n"), ["260012e5", "00E1", "007"]);
-        assert_eq!(ids("aisle,id\n4,label-1\n4,label-2\nTotal,2\n"), ["label-1", "label-2"]);
+        assert_eq!(ids("aisle,id\n4,label-1\n4,label-2\nTotal,\n"), ["label-1", "label-2"]);
+        assert_eq!(ids("ESL-1\nesl-1\n"), ["ESL-1", "esl-1"]);
     }
 }

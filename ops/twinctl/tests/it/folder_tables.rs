@@ -14,7 +14,7 @@ fn an_ordinary_table_gives_the_clean_tables_result() {
                  store-3;Lyon Centre;Europe/Paris;south;tcp://127.0.0.1:5022;SN-0003;bs-1;-;-;no;one\n\
                  store-3;;;;;SN-0013;bs-2;;;;\nTotal;3;;;;;;;;;\n";
     write(&node, "sites.csv", sites);
-    edit(&node, "devices.csv", "tags.limit,modbus.bus", "tags.Limit,Modbus.Bus");
+    edit(&node, "devices.csv", "tags.limit,modbus.bus", "tags.Limit (°C),Modbus.Bus");
     edit(&node, "devices.csv", "fridge,5,", "fridge,5.0 °C,");
 
     let ran = node.run(APPLY);
@@ -22,7 +22,7 @@ fn an_ordinary_table_gives_the_clean_tables_result() {
     assert_eq!(ran.stderr, "note: chain/sites.csv:8 is skipped as a row of totals\n");
 
     edit(&node, "sites.csv", "15.03.2099", "05/03/2099");
-    edit(&node, "devices.csv", "°C", "°F");
+    edit(&node, "devices.csv", "5.0 °C", "5.0 °F");
     node.fail(APPLY, 1, "sites.csv:4: closed: ");
     node.fail(APPLY, 1, "devices.csv:4: ");
 }

@@ -21,7 +21,9 @@ fn a_part_without_effect_is_named_with_its_line_in_every_run() {
 
     for (file, old, new, warning) in [
         ("devices.csv", "was,", "tags.limits,", "devices.csv:1: nothing reads tags.limits; did you mean tags.limit?"),
+        ("devices.csv", "was,", "tags.Limit (°F),", "did you mean tags.limit?"),
         ("devices.csv", "offset.temperature", "offset.temprature", "devices.csv:1: nothing reads offset.temprature"),
+        ("boxes.toml", "fridge.setpoint", "fridge.Setpoint", "boxes.toml:10: nothing reads Setpoint"),
         ("sites.csv", "tags.region", "tags.locale", r#"sites.csv:2: the language "north" is unknown"#),
         ("sites.csv", "tags.region", "tags.temperatureUnit", r#"sites.csv:2: the temperature unit "north" is unknown"#),
         ("devices.toml", r#"kind = "label" }"#, r#"kind = "lable" }"#, r#"did you mean "label"?"#),
@@ -71,7 +73,13 @@ fn the_table_of_sites_states_the_editable_properties() {
 
     node.fail(APPLY, 0, "fans.toml:2: rule fan may not write /fan in 1 site, such as store-3");
     assert_eq!(node.read("sites/store-2/edit-policy")["editable"], json!(["/fan", "/price"]));
-    edit(&node, "fans.csv", "3,/price", "3,/fan");
+    edit(&node, "fans.csv", "3,/price", "3,no");
+    node.fail(APPLY, 1, "fans.csv:4: editable lists properties");
+    edit(&node, "fans.csv", "3,no", "3,");
+    node.succeed(APPLY);
+    assert_eq!(node.read("sites/store-3/edit-policy")["editable"], json!([]));
+
+    edit(&node, "fans.csv", "3,", "3,/fan");
     node.succeed(APPLY);
     assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
 }

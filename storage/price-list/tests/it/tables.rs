@@ -28,7 +28,7 @@ fn csv(cells: &[&str]) -> Vec<u8> {
 fn numbers_are_read_as_people_write_them() {
     let number = Some(ColumnType::Number(None));
     for (cells, expected) in [
-        (&["4 °C", "\u{2212}18°C", "5,5", "-", "n/a", "3,0"][..], "4 -18 5.5 - - 3"),
+        (&["4 °C", "\u{2212}18°C", "5,5", "-", "n/a", "3,0", "2°"][..], "4 -18 5.5 - - 3 2"),
         (&["1,250.5", "04", "18-", "7.5E+01"], "1250.5 4 -18 75"),
         (&["4", "39 °F"], "line 3: "),
         (&["4", "1.250"], "line 3: Limit: the separator in"),
@@ -47,6 +47,7 @@ fn a_column_without_a_known_type_gets_one_from_all_its_cells() {
         (&["007", "12"], r#""007" "12""#),
         (&["4006381333931", "12"], r#""4006381333931" "12""#),
         (&["north", "south", "12"], r#""north" "south" "12""#),
+        (&["4", "5 °F", "6 °F"], "line 1: column Limit mixes numbers and text: correct it, or end its header in :text"),
         (&["4", "5", "six"], "line 1: column Limit mixes numbers and text: correct it, or end its header in :text"),
     ] {
         assert_eq!(values(&csv(cells), None), expected);
@@ -67,6 +68,8 @@ fn titles_comments_repeated_headers_and_totals_are_no_rows() {
     let sites: Vec<_> = table.rows.iter().map(|row| table.text(*row, 0).unwrap().unwrap()).collect();
     assert_eq!((sites, &table.totals[..]), (vec!["kassel", "total", "lyon"], &[9][..]));
 
+    assert_eq!(tables(b"title,site\nTotal,1001\nLyon,1002\n").unwrap()[0].rows, [1, 2]);
+    assert!(tables(b"title,site\nLyon,1002\nTotal,1\n").unwrap_err().starts_with("line 3: the row could hold totals"));
     assert!(tables(b"site,note\na,\"19 inch\nb,\n").unwrap_err().starts_with("line 2: a quote is not closed"));
 }
 

@@ -376,6 +376,12 @@ impl Fridge {
         to_compact(&value.and_then(twin_core::view::Scalar::to_value).unwrap_or_default())
     }
 
+    /// Has `reported` a member of any type there?
+    pub(crate) fn reports(&self, pointer: &str) -> bool {
+        let path = twin_core::path::Path::from_pointer(pointer).unwrap();
+        self.twin.scalar(twin_core::section::SectionKind::Reported, &path).is_some()
+    }
+
     /// All points of a series with its current step, as seconds since the start, minimum and maximum.
     pub(crate) fn series(&self, number: u64) -> Vec<(i64, f64, f64)> {
         let mut all = self.points.clone();

@@ -355,6 +355,7 @@ fn one_map_reads_the_live_reading_and_the_stored_ones() {
     fridge.wait(HOUR);
     assert_eq!(post(&mut fridge, &message), Ingested::Taken);
     assert_eq!(fridge.series(series), [(0, 5.0, 5.0), (1200, 15.0, 15.0), (3600, 4.0, 4.0)]);
+    fridge.wait(HOUR);
     assert!(fridge.sent().iter().any(|line| line.contains("warm opened")) && fridge.open_alarms().is_empty());
 
     let mut only_list = probe(r#", "each": "/history""#);
@@ -362,6 +363,21 @@ fn one_map_reads_the_live_reading_and_the_stored_ones() {
     telemetry(&mut only_list, &format!(r#"{{"body": {message}}}"#));
     let Ok(TwinResponse::Messages(view)) = only_list.ask(TwinRequest::Messages) else { panic!() };
     assert_eq!((view.unreadable, only_list.reported("/temperature").as_str()), (1, "15"));
+}
+
+#[test]
+fn no_stored_or_older_reading_replaces_a_warm_live_one() {
+    for (live_at, stored_at) in [(EPOCH_S, EPOCH_S + 60), (EPOCH_S, 1000), (0, EPOCH_S - 240)] {
+        let mut fridge = probe(r#", "history": "/history""#);
+        let stored = format!(r#""history": [{{"t": 4, "at": {stored_at}}}]"#);
+        for _ in 0..2 {
+            post(&mut fridge, &format!(r#"{{"t": 15, "at": {live_at}, {stored}}}"#));
+        }
+        post_at(&mut fridge, 4, -120);
+
+        assert_eq!((fridge.open_alarms(), fridge.reported("/temperature").as_str()), (vec!["warm"], "15"));
+        assert!(!fridge.sent().iter().any(|line| line.contains("cleared")), "{live_at} {stored_at}");
+    }
 }
 
 #[test]
@@ -374,7 +390,10 @@ fn a_lorawan_preset_records_a_probes_memory() {
     let object = format!(r#"{{"temperature": 4, "history": [{{"timestamp": {EPOCH_S}, "temperature": 15}}]}}"#);
     assert_eq!(post(&mut fridge, &format!(r#"{{"object": {object}}}"#)), Ingested::Taken);
     assert_eq!(fridge.series(series), [(0, 15.0, 15.0), (3600, 4.0, 4.0)]);
-    assert_eq!(["/history", "/timestamp"].map(|pointer| fridge.reported(pointer)), ["null", "null"]);
+    assert!(!fridge.reports("/history") && !fridge.reports("/timestamp"));
+
+    assert_eq!(post(&mut fridge, r#"{"object": {"temperature": 5, "history": [{"door": 3}]}}"#), Ingested::Taken);
+    assert!(fridge.reports("/history"));
 }
 
 #[test]

@@ -72,7 +72,8 @@ fn column(header: &str, names: &Names, folder: &Folder) -> Result<(Column, Optio
     const NUMBER: ColumnType = ColumnType::Number(None);
     let header = if is_named(header, &["title"]) { "tags.title:text" } else { header };
     let (name, given) = header.rsplit_once(':').map_or((header, None), |(name, given)| (name, Some(given)));
-    let mut name = names.spelled("", name);
+    let has_unit = |(name, unit): &(&str, &str)| names.unit(&names.spelled("", name)) == unit.strip_suffix(')');
+    let mut name = names.spelled("", name.split_once(" (").filter(has_unit).map_or(name, |(name, _)| name));
 
     let known = match (given.map(str::to_lowercase).as_deref(), names.given(&name)) {
         (Some("text"), _) | (None, Some(serde_json::Value::String(_))) => Some(ColumnType::Text),

@@ -19,7 +19,11 @@ use crate::failure::CommandError;
 
 /// Reads a cell such as `/price, /fan` or `price fan`.
 pub(super) fn parse(text: &str) -> Result<Value, String> {
-    let names = text.split([',', ';', ' ']).filter(|name| !name.is_empty());
+    if ["yes", "no", "all", "none", "true", "false"].contains(&text.to_lowercase().as_str()) {
+        return Err("editable lists properties, such as /price; leave the cell empty for none".to_owned());
+    }
+
+    let names = text.split([',', ';', ' ', '\r', '\n']).filter(|name| !name.is_empty());
     let pointers: Value = names.map(|name| format!("/{}", name.trim_start_matches('/').replace('.', "/"))).collect();
 
     let body =

@@ -76,7 +76,7 @@ impl Folder {
             let found = match extension.as_str() {
                 "toml" => read().and_then(|bytes| toml_file::read(file, &bytes, &mut folder.definitions, problems)),
                 "csv" | "xlsx" => read().map(|bytes| tables.push((file, bytes))),
-                "json" | "yaml" | "yml" | "xls" | "ods" | "tsv" => {
+                "json" | "yaml" | "yml" | "xls" | "xlsm" | "xlsb" | "ods" | "tsv" => {
                     eprintln!("warning: {} is not read: only .toml, .csv and .xlsx files are", file.display());
                     Ok(())
                 }
@@ -126,7 +126,8 @@ impl Folder {
 
     /// Adds the valid rows of a file's tables. One with the column `device` lists devices, and any other sites.
     fn read_tables(&mut self, file: &Path, bytes: &[u8], names: &Names, problems: &mut Problems) {
-        let tables = match Table::read_all(bytes, &|cells| cells.iter().any(|cell| is_named(cell, &["site"]))) {
+        let tables = match Table::read_all(bytes, &|cells| cells.iter().any(|cell| is_named(cell, &["site", "device"])))
+        {
             Ok(tables) if tables.is_empty() => {
                 return problems.push((Place(file.to_owned(), 0), "the table has no column `site`".to_owned()));
             }

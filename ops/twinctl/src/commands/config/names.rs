@@ -116,8 +116,11 @@ impl Names {
     pub(super) fn check_name(&self, name: &str) -> Option<String> {
         // The prefixes are compared apart, so that short names do not count as long ones.
         let (prefix, own) = name.rsplit_once('.')?;
+        let own = own.split_once(" (").map_or(own, |(own, _unit)| own);
         let is_meant = |known: &&String| {
-            known.rsplit_once('.').is_some_and(|known| known.0 == prefix && is_near_miss(known.1, own))
+            known
+                .rsplit_once('.')
+                .is_some_and(|known| known.0 == prefix && (known.1 == own || is_near_miss(known.1, own)))
         };
 
         let meant = self.read.keys().find(is_meant).filter(|_| !self.read.contains_key(name))?;
@@ -142,11 +145,22 @@ impl Names {
         Some(format!("no condition compares {name} with {text:?}; did you mean {meant:?}?"))
     }
 
-    /// Warns of the likely typos in a template's tags.
+    /// Warns of the likely typos in a template's tags, and in the properties that its maps report.
     pub(super) fn check_template(&self, template: &FolderDefinition, warnings: &mut Problems) {
         each_leaf("tags", &template.body["tags"], &mut |name, value| {
             let warning = self.check_name(name).or_else(|| self.check_value(name, value.as_str()?));
             warnings.extend(warning.map(|why| (template.place(&format!("/{}", name.replace('.', "/"))), why)));
+        });
+
+        each_leaf("", &template.body, &mut |name, _| {
+            let property = match name.split('.').collect::<Vec<_>>()[1..] {
+                ["messages", "reported", property]
+                | ["desired", "modbus", "models", _, property]
+                | ["desired", "mqtt", _, "reported", property] => property,
+                _ => return,
+            };
+            let warning = self.check_name(&format!("offset.{property}")).map(|why| why.replace("offset.", ""));
+            warnings.extend(warning.map(|why| (template.place(&name.replace('.', "/")), why)));
         });
     }
 }

@@ -243,7 +243,7 @@ impl<'a> Survey<'a> {
         if let Err(refusal) = self.target.definitions.check_initial_values(&twin.id, &twin.site, initial) {
             self.found.problems.push((place.clone(), format!("twin {}: {refusal}", twin.id)));
         }
-        if initial.templates.is_empty() && !twin.is_box() {
+        if self.target.definitions.templates_of(&twin.id, &twin.site, &initial.tags).is_empty() && !twin.is_box() {
             self.found.summary.count(Effect::Warning, &twin.id, "no template gives it values: check its name");
         }
         // A moved device has a line of its own.
