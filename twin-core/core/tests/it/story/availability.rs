@@ -86,6 +86,21 @@ fn a_takeover_clears_offline_but_a_gateway_restart_keeps_it_until_the_device_rep
 }
 
 #[test]
+fn a_device_that_only_a_replaced_box_has_polled_is_offline_until_it_reports() {
+    let mut twin = Stored::registered();
+    let first = twin.attach(&sender("bs1", 1, 1), 0).unwrap();
+    twin.declare("bs1", first, 1, DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""));
+
+    let mut replacement = sender("bs1", 1, 1);
+    replacement.outbox.0 = [2; 16];
+    twin.attach(&replacement, first).unwrap();
+    assert_eq!(twin.declared(), Some(AvailabilityState::Offline));
+
+    twin.report_as(&replacement, 1, &[set("/temperature", 4)], ReportOrigin::Device, 0);
+    assert_eq!(twin.declared(), None);
+}
+
+#[test]
 fn last_activity_ignores_retained_reports_and_notices_and_does_not_go_back() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
