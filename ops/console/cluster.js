@@ -88,7 +88,7 @@ function cellsStopped(node, nodes, cells) {
 /** @param {Cell[]} cells @param {ClusterNode[]} nodes */
 function cellsSection(cells, nodes) {
   const member = (/** @type {Cell} */ cell, /** @type {string} */ name) => {
-    const [kind, says] = nodes.find(node => node.name === name)?.state === 'away' ? ['away', ' (offline)'] : name === cell.leader ? ['active', ' (leader)'] : ['standby', ''];
+    const [kind, says] = nodes.find(node => node.name === name)?.state === 'away' ? ['away', ' (offline)'] : cell.replicas?.[name] === 'no-copy' ? ['away', ' (no replica)'] : name === cell.leader ? ['active', ' (leader)'] : ['standby', ''];
     return h('li', mark(kind), name + says);
   };
   return section('Cells', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>

@@ -122,7 +122,7 @@ export type ClusterNode = {
 export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvived: number | null };
 export type RoundTrip = { from: string; to: string; ms: number };
 export type Balance = { enabled: boolean; movesReplicas: boolean; activity: string | null };
-export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number };
+export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number; replicas?: Record<string, string> };
 
 export type ChangeCounts = {
   waiting: number; pending: number; delivered: number; applied: number; rejected: number; superseded: number; gone: number; away: number;

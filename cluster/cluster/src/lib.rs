@@ -46,6 +46,7 @@ pub use node::stored::{one_cell, recovery, secrets, stored_cells};
 pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
 pub use node::{membership, zones};
 pub use registry::auto_placement::{AutoPlacement, CellDistance, PlacementExplanation, PlacementReason};
+pub use registry::cell_recovery::ReplicaStanding;
 pub use registry::controller::BalanceStatus;
 pub use registry::directory::aws_certificates::ThingAccess;
 pub use registry::directory::aws_sessions::AwsSession;
@@ -60,7 +61,7 @@ pub use registry::fleet::{
     Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox,
 };
 pub use registry::moves::{MoveBreakpoint, SiteHold};
-pub use registry::{CellView, FeatureError, RegistryHandle};
+pub use registry::{CellView, Departure, FeatureError, RegistryHandle};
 
 /// Types for the traffic between nodes.
 pub mod peers {

@@ -28,6 +28,13 @@ groups:
         annotations:
           summary: "One more node failure will stop writes in the cluster led by {{ $labels.instance }}"
           description: "Run `twinctl node list` to see which node is offline or lagging, then restart or replace that node."
+      - alert: TwinmeshCellHasNoLeader
+        expr: twinmesh_cell_leaderless_seconds_max >= 30
+        labels:
+          severity: page
+        annotations:
+          summary: "Node {{ $labels.instance }} has heard no leader of a cell for {{ $value }} s"
+          description: "The cell's sites are not served. Run `twinctl doctor`, which names the cell and the remedy."
       - alert: TwinmeshKeepsElecting
         expr: twinmesh_recent_elections > 5
         for: 5m
@@ -227,8 +234,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The cluster {{ $labels.job }} has sent no backup for 26 hours"
-          description: "Run `twinctl backup` daily. The nodes know only that they sent a backup, so also monitor that command's exit status."
+          summary: "The cluster {{ $labels.job }} has had no backup for 26 hours"
+          description: "Run `twinctl backup` daily, and check that command's output: a backup counts only once it is stored."
       - alert: TwinmeshVersionsDiffer
         expr: count by (job) (count by (job, version) (twinmesh_build_info)) > 1
         for: 6h

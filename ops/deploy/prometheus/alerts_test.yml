@@ -14,6 +14,8 @@ tests:
         values: '0x480'
       - series: 'twinmesh_ready{job="twinmesh", instance="bad"}'
         values: '0x480'
+      - series: 'twinmesh_cell_leaderless_seconds_max{job="twinmesh", instance="bad"}'
+        values: '30x480'
       - series: 'twinmesh_losses_survived{job="twinmesh", instance="bad"}'
         values: '0x480'
       - series: 'twinmesh_recent_elections{job="twinmesh", instance="bad"}'
@@ -83,6 +85,8 @@ tests:
         values: '1x480'
       - series: 'twinmesh_ready{job="twinmesh", instance="well"}'
         values: '1x480'
+      - series: 'twinmesh_cell_leaderless_seconds_max{job="twinmesh", instance="well"}'
+        values: '2x480'
       - series: 'twinmesh_losses_survived{job="twinmesh", instance="well"}'
         values: '1x480'
       - series: 'twinmesh_recent_elections{job="twinmesh", instance="well"}'
@@ -157,6 +161,8 @@ tests:
           - labels: '{instance="bad", alertname="TwinmeshNodeNotReady"}'
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshSurvivesNoFurtherLoss"}'
+            value: 1
+          - labels: '{instance="bad", alertname="TwinmeshCellHasNoLeader"}'
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshKeepsElecting"}'
             value: 1

@@ -157,8 +157,12 @@ pub(crate) const BACKUP_AGE_S_MAX: i64 = 26 * 3600;
 /// The time after which a backup stops removing contents. Others wait for twice as long, and then take it for dead.
 pub(crate) const PRUNE_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// Interval between the checks of `cluster prepare`.
+/// Interval between the checks of `cluster prepare` and `node delete`.
 pub(crate) const PREPARE_INTERVAL: Duration = Duration::from_secs(1);
+/// Failed requests in a row after which `node delete` stops waiting for a node to leave.
+pub(crate) const LEAVING_FAILURES_MAX: u32 = 60;
+/// The time without a leader from which a cell fails `doctor`, as in `alerts.yml`.
+pub(crate) const LEADERLESS_SECONDS_MAX: u64 = 30;
 /// Checks after which `cluster prepare` refuses a restart: an election or a pause of a node is over sooner.
 pub(crate) const PREPARE_RESTART_CHECKS: u32 = 10;
 /// Checks for which `cluster prepare` waits for each removal, which may copy several large cells.

@@ -70,6 +70,10 @@ impl ClusterFeature {
     ///
     /// A cell's row gains a fourth voter and the replica that is leaving.
     pub const REPLICA_MOVES: Self = Self::named("replica-moves");
+    /// Nodes that hand over their replicas and votes before they are removed.
+    ///
+    /// A node's row gains that it is leaving.
+    pub const NODE_LEAVING: Self = Self::named("node-leaving");
     /// Method jobs whose payload exists only as text, such as one with a number beyond 64 bits.
     pub const JOB_PAYLOADS: Self = Self::named("job-payloads");
     /// Contents: files that are stored outside Raft.

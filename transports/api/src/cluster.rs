@@ -56,6 +56,10 @@ pub struct Node {
     /// from a standby.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub draining: Option<bool>,
+    /// Whether the node is handing over its cells, in order to be removed.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub leaving: bool,
     /// Replication lag in log entries; null in a response from a standby.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub lag_entries: Option<u64>,
@@ -166,6 +170,17 @@ pub struct Balance {
     pub moves_replicas: bool,
     /// The current step with its reason, or the reason to wait; null if there is nothing to do.
     pub activity: Option<String>,
+    /// How many cells besides the first the nodes and their load call for; null while balancing is off, or a load is unknown.
+    pub cells_needed: Option<u64>,
+}
+
+/// A node that cannot be removed yet.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct NodeLeaving {
+    /// What must happen first.
+    pub waits_for: String,
 }
 
 /// All cells.
@@ -200,4 +215,9 @@ pub struct Cell {
     pub within: Option<String>,
     /// Number of sites in the cell.
     pub sites: usize,
+    /// What each node says of its replica: `leader`, `voter`, `learner`, `no-copy` or `unreachable`. Empty for the first cell.
+    #[serde(default)]
+    pub replicas: std::collections::BTreeMap<String, String>,
+    /// For how long the cell has had no leader; null if it has one.
+    pub leaderless_seconds: Option<u64>,
 }

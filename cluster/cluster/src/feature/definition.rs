@@ -172,9 +172,11 @@ impl Features {
 
     /// The cluster features of these features, and the named ones of the core.
     pub(crate) fn supported(&self) -> impl Iterator<Item = ClusterFeature> {
-        self.iter()
-            .flat_map(|hooks| hooks.cluster_features.iter().copied())
-            .chain([ClusterFeature::CELL_WITHIN, ClusterFeature::REPLICA_MOVES])
+        self.iter().flat_map(|hooks| hooks.cluster_features.iter().copied()).chain([
+            ClusterFeature::CELL_WITHIN,
+            ClusterFeature::REPLICA_MOVES,
+            ClusterFeature::NODE_LEAVING,
+        ])
     }
 
     /// Whether the core or one of these features handles this type of row.

@@ -39,6 +39,12 @@ impl NodeHandle {
         CELLS_LOOK_INTERVAL * self.missed_leader_checks.lock().get(&cell).copied().unwrap_or_default()
     }
 
+    /// The longest silence of any cell.
+    pub fn longest_cell_silence(&self) -> Duration {
+        let cells = self.registry.cells().unwrap_or_default();
+        cells.iter().map(|row| self.cell_silence(row.cell)).max().unwrap_or_default()
+    }
+
     /// Has the cell been silent for longer than an election takes?
     pub fn is_cell_down(&self, cell: CellId) -> bool {
         self.cell_silence(cell) >= CELL_DOWN_AFTER

@@ -1,11 +1,15 @@
 //! Listing, adding and removing cells.
 
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
 use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
+use super::cell_recovery::ReplicaStanding;
 use super::features::FeatureError;
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
@@ -16,7 +20,7 @@ use crate::node::membership::changes::NodeChangeError;
 use crate::node::membership::overview::NodeState;
 use crate::node::routing::NodeRole;
 use crate::node::zones::{VoterCandidate, Zone, fill_voters, is_within};
-use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
+use crate::registry::directory::{CellChangeError, CellRow};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,10 +41,17 @@ pub struct CellView {
     pub within: Option<String>,
     /// The number of the cell's sites.
     pub sites: usize,
+    /// What each of a further cell's nodes says of its replica. `None`: it does not respond.
+    pub replicas: Vec<(String, Option<ReplicaStanding>)>,
+    /// For how long a further cell has had no leader; `None` if it has one.
+    pub leaderless: Option<Duration>,
+    /// Whether the responding nodes of a further cell are unable to elect a leader.
+    pub has_lost_majority: bool,
 }
 
 impl RegistryHandle {
     /// Lists all cells. Must be called on the first cell's leader.
+    #[twin_consensus::boxed_future]
     pub async fn cells(&self) -> Result<Vec<CellView>, Refusal> {
         self.node.first_cell().committed_before().await?;
         let registry = &self.node.registry;
@@ -48,7 +59,9 @@ impl RegistryHandle {
         let sites = registry.sites_by_cell()?;
         let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
         let away = self.offline_nodes()?;
-        let view = |row: CellRow| {
+        let view = async |row: CellRow| {
+            let standing = self.standing_of(&row, &away).await?;
+            let is_leaderless = row.cell != FIRST_CELL && !standing.is_led();
             let leader = match self.node.role_in(row.cell) {
                 NodeRole::Active => Some(self.node.this_node().name),
                 NodeRole::Standby { active } => active.map(|active| active.name),
@@ -56,6 +69,7 @@ impl RegistryHandle {
             };
             // A replica keeps naming a dead leader until another is elected.
             let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
+            let leader = leader.filter(|_| !(is_leaderless && self.node.is_cell_down(row.cell)));
             let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));
             let voters: Vec<String> = if row.cell == FIRST_CELL {
                 members.iter().map(|member| member.name.clone()).collect()
@@ -64,10 +78,12 @@ impl RegistryHandle {
                 row.voters.iter().take(VOTERS_MAX).filter_map(|voter| name(*voter)).collect()
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
-            let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
             let away = voters.iter().filter(|voter| away.contains(voter)).cloned().collect();
-            CellView {
-                name,
+            Ok::<_, Refusal>(CellView {
+                name: row.display_name().to_owned(),
+                leaderless: is_leaderless.then(|| self.node.cell_silence(row.cell)),
+                has_lost_majority: is_leaderless && standing.has_lost_majority(),
+                replicas: standing.replicas.into_iter().map(|(member, standing)| (member.name, standing)).collect(),
                 leader,
                 voters,
                 away,
@@ -75,9 +91,9 @@ impl RegistryHandle {
                 zone: Some(row.zone).filter(|zone| !zone.is_empty()),
                 within: Some(row.within).filter(|zone| !zone.is_empty()),
                 sites,
-            }
+            })
         };
-        Ok(registry.cells()?.into_iter().map(view).collect())
+        try_join_all(registry.cells()?.into_iter().map(view)).await
     }
 
     /// Adds a further cell with three voters. Its leader is the node `near`, or else the node that leads the fewest

@@ -10,7 +10,7 @@ use crate::node::MemberRequest;
 use crate::registry::directory::NodeTable;
 
 /// The reason why a cluster feature cannot be used.
-#[derive(Clone, Debug, PartialEq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum FeatureError {
     /// The registry cannot be read or written.
     #[error(transparent)]

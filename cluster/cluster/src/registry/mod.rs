@@ -19,8 +19,10 @@ mod health;
 pub(crate) mod moves;
 mod nodes;
 mod placement;
+mod removal;
 mod tokens;
 
 pub use cells::CellView;
 pub use features::FeatureError;
 pub use handle::RegistryHandle;
+pub use removal::Departure;

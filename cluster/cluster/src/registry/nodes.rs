@@ -1,10 +1,11 @@
-//! Inviting, preferring and removing nodes.
+//! Inviting and preferring nodes.
 
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
+use super::CellView;
+use super::cell_recovery::ReplicaStanding;
 use super::handle::RegistryHandle;
-use crate::limits::VOTERS_MAX;
 use crate::node::membership::changes::NodeChangeError;
 use crate::node::membership::invitations::JoinToken;
 use crate::node::membership::overview::NodeState;
@@ -14,42 +15,6 @@ impl RegistryHandle {
     pub(crate) fn offline_nodes(&self) -> Result<Vec<String>, Refusal> {
         let nodes = self.node.first_cell().overview()?.nodes.into_iter();
         Ok(nodes.filter(|node| node.state == NodeState::Away).map(|node| node.name).collect())
-    }
-
-    /// Removes a node from the cluster. It can rejoin only with a new invitation and an empty data directory.
-    pub async fn remove_node(&self, name: &str) -> Result<(), NodeChangeError> {
-        let view = self.overview_of_all_cells().await?;
-        if self.cell_ids()?.len() > 1 && view.nodes.iter().any(|node| node.name == name) {
-            if let Some(cell) = self.cells().await?.into_iter().find(|cell| cell.leader.as_deref() == Some(name)) {
-                let cell = cell.name;
-                let message =
-                    format!("{name} leads cell {cell}: transfer leadership first with `twinctl node drain {name}`");
-                return Err(NodeChangeError::Needed(message));
-            }
-            if view.nodes.len() <= VOTERS_MAX {
-                let message = format!(
-                    "each cell needs {VOTERS_MAX} nodes, and the cluster has no spare: add a node first, or replace \
-                     {name} with `twinctl node invite --replace {name}`"
-                );
-                return Err(NodeChangeError::Needed(message));
-            }
-            self.check_zones_can_spare(name)?;
-        }
-        self.node.membership.remove_node(&view, name).await
-    }
-
-    /// Fails if the named node is in the zone that a cell must stay within, and that zone has no spare node.
-    fn check_zones_can_spare(&self, name: &str) -> Result<(), NodeChangeError> {
-        for cell in self.node.registry.cells()?.into_iter().filter(|cell| !cell.within.is_empty()) {
-            let in_zone = self.candidates(&cell.within)?;
-            if in_zone.len() <= VOTERS_MAX && in_zone.iter().any(|(node, _)| node == name) {
-                return Err(NodeChangeError::Needed(format!(
-                    "cell {} needs {VOTERS_MAX} nodes within {}: add one there first, or replace {name} with `twinctl node invite --replace {name}`",
-                    cell.name, cell.within
-                )));
-            }
-        }
-        Ok(())
     }
 
     /// Transfers leadership of the first cell to a node, which must have caught up. A learner first takes over another
@@ -68,9 +33,33 @@ impl RegistryHandle {
         ca: String,
         replaces: Option<String>,
     ) -> Result<(JoinToken, WallTime), NodeChangeError> {
+        if let Some(name) = replaces.as_deref().filter(|_| self.has_further_cells()) {
+            self.cells().await?.iter().try_for_each(|cell| check_needs_no_recovery(cell, name))?;
+        }
         self.node
             .membership
             .invite_node(&self.node.first_cell().raft()?, ca, replaces, &*self.node.options.random)
             .await
     }
+}
+
+/// Fails if the node's cell has sites, and has lost its majority. A replacement would get no replica of it, and would
+/// keep the node from returning with its own.
+fn check_needs_no_recovery(cell: &CellView, node: &str) -> Result<(), NodeChangeError> {
+    let CellView { name, sites, replicas, has_lost_majority, recovering_from, .. } = cell;
+    let is_needed = recovering_from.as_ref().map_or(*has_lost_majority, |from| from == node);
+    if *sites == 0 || !is_needed || replicas.iter().all(|(member, _)| member != node) {
+        return Ok(());
+    }
+
+    let others = || replicas.iter().filter(|(member, _)| member != node);
+    let has_copy = |standing: &Option<_>| standing.is_some_and(|standing| standing != ReplicaStanding::NoCopy);
+    let instead = match others().find(|(_, standing)| has_copy(standing)) {
+        Some((survivor, _)) => format!("run `twinctl cell recover {name} --from {survivor}` first"),
+        None => "restore a backup".to_owned(),
+    };
+    Err(NodeChangeError::Needed(format!(
+        "cell {name} has lost its majority, and replacing {node} would not restore it: start the cell's nodes with their \
+         data, or if that is lost, {instead}"
+    )))
 }

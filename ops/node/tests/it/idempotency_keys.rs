@@ -86,6 +86,8 @@ async fn reused_malformed_unsupported_and_excess_idempotency_keys_are_refused() 
         ("POST", "nodes/node-1/drain"),
         ("POST", "nodes/node-1/resume"),
         ("POST", "nodes/n/prefer"),
+        ("POST", "nodes/n/leave"),
+        ("DELETE", "nodes/n/leave"),
         ("POST", "certificates:reload"),
         ("POST", "backup"),
     ] {

@@ -49,6 +49,8 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle, admitted_b
     let memory = context.grain_memory();
     out.gauge("twinmesh_grain_bytes", "Estimated memory of active twins and of query columns", memory.bytes())?;
     out.gauge("twinmesh_grain_bytes_max", "Limit for twinmesh_grain_bytes: half of --memory", memory.bytes_max())?;
+    let help = "Longest time for which this node has heard no leader of some cell; 0 in a cluster of one cell";
+    out.gauge("twinmesh_cell_leaderless_seconds_max", help, cluster.node().longest_cell_silence().as_secs())?;
     let mut cells = CellMetricsWriter { out, cells };
     cells.work(admitted_bytes_max)?;
     cells.nodes()?;

@@ -333,7 +333,7 @@ pub(crate) enum NodeCommand {
         #[arg(env = "TWIND_NODE_NAME")]
         name: String,
     },
-    /// End a node's drain, so that it can become leader again.
+    /// End a node's drain or cancel its removal, so that it can become leader again.
     Resume {
         /// The node's name.
         name: String,
@@ -349,6 +349,9 @@ pub(crate) enum NodeCommand {
         name: String,
     },
     /// Permanently remove a node from the cluster.
+    ///
+    /// The node first hands its cells over to other nodes. You can interrupt the wait and repeat the command, and remove several nodes at once.
+    /// An offline node is removed immediately.
     ///
     /// Removing one of three nodes requires --leave-two. To replace a lost node, use `twinctl node invite --replace` instead.
     Delete {

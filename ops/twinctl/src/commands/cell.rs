@@ -77,7 +77,12 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         let recovering = cell.recovering_from.map(|from| format!("(being recovered from {from})"));
         let leader = recovering.or(cell.leader).unwrap_or_else(|| "-".to_owned());
         let [zone, within] = [cell.zone, cell.within].map(|zone| zone.unwrap_or_else(|| "-".to_owned()));
-        table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone, within]);
+        let with_standing = |node: &String| match cell.replicas.get(node).map(String::as_str) {
+            None | Some("leader" | "voter") => node.clone(),
+            Some(standing) => format!("{node} ({standing})"),
+        };
+        let nodes: Vec<String> = cell.nodes.iter().map(with_standing).collect();
+        table.row([cell.name, leader, nodes.join(", "), cell.sites.to_string(), zone, within]);
     }
     output::text(&table.render())?;
     cluster::balance(client).map_or(Ok(()), |balance| output::line(&format!("\n{}", cluster::describe(&balance))))

@@ -86,6 +86,11 @@ fn remove_nodes(client: &Client, names: &[String]) -> Result<(), CommandError> {
     leaving.sort_by_key(|node| !is_offline(node));
     for node in &leaving {
         retry(PREPARE_REMOVAL_CHECKS, || {
+            match super::node_removal::leave(client, &node.name, false) {
+                Ok(false) => {}
+                Err(CommandError::Refused(problem)) if problem.status == 404 => return Ok(()),
+                result => return result.map(drop),
+            }
             if !is_offline(node) {
                 // The removal itself is refused while the node leads, or a majority needs it.
                 drop(client.ask(Request::new(Method::POST, path(node)?.segment("drain")?)));

@@ -30,6 +30,7 @@ mod id_list;
 mod limit_ranges;
 mod list_item;
 mod node;
+mod node_removal;
 mod partial;
 mod preview;
 mod query;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::json;
-use twin_api::cluster::{JoinToken, Node, Nodes};
+use twin_api::cluster::{Cells, JoinToken, Node, Nodes};
 use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
 
 use super::credentials_file::CredentialsFile;
-use super::{list_item, raw_items};
+use super::{list_item, node_removal, raw_items};
 use crate::cli::NodeCommand;
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -42,6 +42,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
             }
         }
         NodeCommand::Resume { name } => {
+            node_removal::cancel(client, &name)?;
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("resume")?))?;
             if output.json {
                 Ok(())
@@ -62,18 +63,34 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
         }
         NodeCommand::Prefer { name } => prefer(client, output, &name),
         NodeCommand::Delete { name, leave_two } => {
-            // Before it is done: nobody can take the place of a node that is gone.
-            if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, &name) {
-                return Err(CommandError::Usage(format!(
-                    "node {name} was not removed because it is one of three: only one of the remaining two would vote, and writes would \
-                     stop if it failed. To replace a lost node, use `twinctl node invite --replace {name} --out FILE`. To remove it \
-                     anyway, add --leave-two"
-                )));
+            if !node_removal::leave(client, &name, leave_two).map_err(refused_as_usage)? {
+                remove_at_once(client, &name, leave_two)?;
             }
-            client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: removed")) }
         }
     }
+}
+
+/// A missing `--leave-two` is an error of usage, whichever side notices it.
+fn refused_as_usage(error: CommandError) -> CommandError {
+    match error {
+        CommandError::Refused(_) if error.to_string().contains("add --leave-two") => {
+            CommandError::Usage(error.to_string())
+        }
+        other => other,
+    }
+}
+
+/// Removes a node from a cluster in which some node runs an earlier release.
+fn remove_at_once(client: &Client, name: &str, leave_two: bool) -> Result<(), CommandError> {
+    if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, name) {
+        return Err(CommandError::Usage(format!(
+            "node {name} was not removed because it is one of three: only one of the remaining two would vote, and writes would \
+             stop if it failed. To replace a lost node, use `twinctl node invite --replace {name} --out FILE`. To remove it \
+             anyway, add --leave-two"
+        )));
+    }
+    client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(name)?)).map(drop)
 }
 
 /// Makes a node the active one, and says whose vote it took, if it had none.
@@ -218,6 +235,7 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         }
         return raw_items::print(&listed.answer, "nodes");
     }
+    let cells = cells_of_nodes(client, &listed).unwrap_or_default();
     let mut nodes = TextTable::new(&["NODE", "ROLE", "HTTP", "QUIC", "STARTED"]);
     let mut groups = TextTable::new(&["GROUP", "NODE", "LEADS", "TERM", "LAST LOG", "APPLIED"]);
     let mut members = TextTable::new(&["NODE", "STATE", "VOTES", "LACKS", "FOR", "PEER"]);
@@ -241,6 +259,9 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
             if leads_drained {
                 state.push_str(", draining");
             }
+            if node.leaving {
+                state.push_str(", leaving");
+            }
             if let Some(disk) = node.disk.filter(|disk| disk != "ok") {
                 state = format!("{state}, disk {disk}");
             }
@@ -256,12 +277,28 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         nodes.row([node.name, node.role, or_dash(node.http), or_dash(node.quic), or_dash(node.started_at)]);
     }
     let zones = if has_zones { format!("\n{}", zones.render()) } else { String::new() };
-    let nodes = nodes.render() + &zones;
+    let nodes = nodes.render() + &zones + &cells;
     let groups = groups.render();
     match outlook {
         None => output::text(&format!("{nodes}\n{groups}")),
         Some(outlook) => output::text(&format!("{nodes}\n{groups}\n{}\n{outlook}\n", members.render())),
     }
+}
+
+/// A table of each node's cells. `None` if the cluster has only one cell, or cannot list them.
+fn cells_of_nodes(client: &Client, listed: &ClusterListing) -> Option<String> {
+    if listed.is_copy || listed.nodes.len() < 3 {
+        return None;
+    }
+    let Cells { cells } = serde_json::from_str(&client.look(ApiPath::new("cells")).ok()?.body).ok()?;
+
+    let mut table = TextTable::new(&["NODE", "CELLS"]);
+    for Node { name, .. } in &listed.nodes {
+        let own = cells.iter().filter(|cell| cell.nodes.contains(name));
+        let own = own.map(|cell| cell.name.clone() + if cell.leader.as_ref() == Some(name) { " (leader)" } else { "" });
+        table.row([name.clone(), own.collect::<Vec<_>>().join(", ")]);
+    }
+    (cells.len() > 1).then(|| format!("\n{}", table.render()))
 }
 
 /// Makes room for a new join token where an older one is. Any other file stays, and is refused later.

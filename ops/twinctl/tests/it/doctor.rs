@@ -288,6 +288,44 @@ fn a_further_cell_without_a_majority_is_told_how_to_recover() {
 }
 
 #[test]
+fn a_cell_without_a_leader_for_half_a_minute_fails_with_its_remedy() {
+    let cell = |name: &str, sites: u32, seconds: u32, others: &str| {
+        format!(
+            r#"{{"name":"{name}","nodes":["n1","n2","n3"],"sites":{sites},"leaderlessSeconds":{seconds},
+                "replicas":{{"n1":"{others}","n2":"voter","n3":"{others}"}}}}"#
+        )
+    };
+    let cells = [
+        r#"{"name":"first","leader":"n1","nodes":["n1","n2","n3"],"sites":1}"#.to_owned(),
+        cell("auto-1", 2, 30, "no-copy"),
+        cell("empty", 0, 30, "no-copy"),
+        cell("cut", 1, 45, "voter"),
+        cell("auto-2", 0, 29, "no-copy"),
+    ];
+    let lists = [r#"{"nodes":[]}"#, r#"{"sites":[]}"#, r#"{"entries":[]}"#].map(str::to_owned);
+    let ours = [
+        format!(r#"{{"cells":[{}]}}"#, cells.join(",")),
+        r#"{"enabled":true,"movesReplicas":true,"cellsNeeded":3}"#.to_owned(),
+    ];
+    let mut answers = well();
+    answers[2] = answer("200 OK", "", METRICS);
+    answers.extend(lists.iter().chain(&ours).map(|body| json("200 OK", body)));
+
+    let ran = Operator::new().run(&Server::start(answers).url(), &["doctor"]);
+    for (level, check, text) in [
+        ("WRONG", "cells", "n1 has no replica; n3 has no replica -> run `twinctl cell recover auto-1 --from n2`"),
+        ("WRONG", "cells", "`twinctl cell delete empty`"),
+        ("WRONG", "cells", "cell cut has had no leader for 45 s"),
+        ("warn", "cells", "cell auto-2 has no leader"),
+        ("warn", "cells", "for each of auto-2, run"),
+        ("warn", "sites", "3 site(s) are not served"),
+    ] {
+        let is_it = |line: &str| line.starts_with(level) && line.contains(check) && line.contains(text);
+        assert!(ran.stdout.lines().any(is_it), "{text}: {ran:?}");
+    }
+}
+
+#[test]
 fn gateways_of_all_pages_of_sites_are_looked_at() {
     let page = |site: &str, next: &str| {
         let gateway = r#"{"name":"g","connected":false}"#;

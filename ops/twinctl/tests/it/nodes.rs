@@ -106,22 +106,25 @@ fn listed(count: u32) -> String {
 }
 
 #[test]
-fn of_three_nodes_none_is_removed_before_it_is_said_what_that_means() {
+fn an_earlier_release_removes_one_of_three_nodes_only_with_leave_two() {
+    let no_route =
+        || problem("404 Not Found", "", r#"{"status":404,"code":"route-not-found","detail":"no such route"}"#);
     let (operator, removed) = (Operator::new(), || answer("204 No Content", "", ""));
-    let server = Server::start([listed(3)]);
+    let server = Server::start([no_route(), listed(3)]);
     let ran = operator.run(&server.url(), &["node", "remove", "n3"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
     for said in ["writes would stop if it failed", "twinctl node invite --replace n3", "--leave-two"] {
         assert!(ran.stderr.contains(said), "{said}: {ran:?}");
     }
     for (count, name) in [(2, "n2"), (4, "n4"), (3, "n9")] {
-        let server = Server::start([listed(count), removed()]);
+        let server = Server::start([no_route(), listed(count), removed()]);
         let ran = operator.run(&server.url(), &["node", "remove", name]);
         assert_eq!((ran.code, ran.stdout), (0, format!("node {name}: removed\n")), "{}", ran.stderr);
         server.asked();
+        server.asked();
         assert_eq!(server.asked().line, format!("DELETE /api/v1/nodes/{name}"));
     }
-    let server = Server::start([removed()]);
+    let server = Server::start([no_route(), removed()]);
     let ran = operator.run(&server.url(), &["node", "remove", "n3", "--leave-two"]);
     assert_eq!((ran.code, ran.stderr.as_str()), (0, ""), "{ran:?}");
 }

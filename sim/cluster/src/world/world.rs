@@ -102,12 +102,10 @@ impl World {
         let name = machine.name();
         // A removed node stops with an error.
         machine.excuse_failures(true);
-        retry("removing a node", || {
-            drop(self.office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
-            match self.office.attempt("DELETE", &format!("nodes/{name}"), Value::Null) {
-                Err(error) if error.is("node-not-found") => Ok(Value::Null),
-                result => result,
-            }
+        retry("removing a node", || match self.office.attempt("POST", &format!("nodes/{name}/leave"), json!({})) {
+            Err(error) if !error.is("node-not-found") => Err(error.into()),
+            Ok(leaving) if !leaving.is_null() => Err(anyhow::anyhow!("{leaving}")),
+            _ => Ok(()),
         });
         machine.kill();
         self.added_nodes.lock().retain(|other| other.name() != name);

@@ -130,6 +130,7 @@ impl NodeTable<'_> {
             state_format,
             zone,
             features,
+            is_leaving: false,
         };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
         Ok((JoinDecision::New, vec![member, CellDirectory::cluster_change(&cluster)]))

@@ -2,11 +2,12 @@
 
 use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
-use twin_storage::consensus::{NodeId, Raft};
+use twin_storage::consensus::Raft;
 
 use super::handover::SuccessorRequirement;
 use super::overview::{ClusterView, NodeState};
 use super::participant::Membership;
+use crate::FeatureError;
 
 /// Why a change to the cluster's nodes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,48 +24,21 @@ pub enum NodeChangeError {
     /// The registry or the Raft group refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The change needs a feature that cannot be used.
+    #[error(transparent)]
+    Feature(#[from] FeatureError),
 }
 
 impl From<NodeChangeError> for Refusal {
     fn from(error: NodeChangeError) -> Self {
         match error {
-            NodeChangeError::Refused(refusal) => refusal,
+            NodeChangeError::Refused(refusal) | NodeChangeError::Feature(FeatureError::Refusal(refusal)) => refusal,
             other => Self::Invalid { message: other.to_string() },
         }
     }
 }
 
 impl Membership {
-    /// Removes a node from the cluster. It can rejoin only with a new invitation and an empty data directory.
-    pub(crate) async fn remove_node(&self, view: &ClusterView, name: &str) -> Result<(), NodeChangeError> {
-        let node = view.nodes.iter().find(|node| node.name == name);
-        let node = node.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
-        if node.state == NodeState::Active {
-            let message = if view.nodes.len() == 1 {
-                format!("{name} is the only node")
-            } else {
-                format!("{name} is the active node: transfer leadership first with `twinctl node drain {name}`")
-            };
-            return Err(NodeChangeError::Needed(message));
-        }
-        if node.needed == Some(true) {
-            return Err(NodeChangeError::Needed(format!(
-                "without {name}, the nodes that are online and caught up are not a majority, and writes would stop: \
-                 restore the offline or lagging nodes first"
-            )));
-        }
-        let members = self.directory.node_table().members()?;
-        // Names are unique, except during a replacement. Then the first match is the older node, which is being
-        // replaced.
-        let id = members.iter().find(|member| member.name == name).map(|member| NodeId::new(member.node));
-        self.directory
-            .node_table()
-            .erase_node(id.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?)
-            .await?;
-        self.changed.notify_one();
-        Ok(())
-    }
-
     /// Transfers leadership to a node, which must have caught up. A learner first takes over another node's vote.
     #[boxed_future]
     pub(crate) async fn prefer_node(&self, raft: &Raft, view: &ClusterView, name: &str) -> Result<(), NodeChangeError> {
@@ -73,8 +47,9 @@ impl Membership {
         if node.state == NodeState::Active {
             return Ok(self.directory.edit_cluster(|cluster| cluster.preferred = Some(self.own.replica)).await?);
         }
-        if node.draining == Some(true) && node.state != NodeState::Away {
-            let message = format!("{name} is being drained: run `twinctl node resume {name}` first");
+        if node.is_leaving || node.draining == Some(true) && node.state != NodeState::Away {
+            let state = if node.is_leaving { "leaving" } else { "being drained" };
+            let message = format!("{name} is {state}: run `twinctl node resume {name}` first");
             return Err(NodeChangeError::Needed(message));
         }
         let nodes = self.directory.node_table().nodes()?;

@@ -7,7 +7,7 @@
 //! - **The number of voters never falls**, except after an operator has removed a node and fewer than three remain.
 //! - A replacement gets its vote in the same change in which the replaced node loses it.
 //! - Likewise, a spare node (a learner) takes over the vote of a voter that has been offline for long. If that voter
-//!   returns, it is the spare.
+//!   returns, it is the spare. It also takes over the vote of a node that is leaving.
 
 mod further_cells;
 
@@ -80,7 +80,7 @@ enum MembershipStep {
     Forget(BTreeSet<ReplicaId>),
     /// Delete this node's row: its replacement has caught up, and has taken over its vote, if any.
     Replaced(NodeId),
-    /// Transfer leadership first: this leader is being replaced, but returned before its replacement was ready.
+    /// Transfer leadership first: this leader is leaving, or returned before its replacement was ready.
     TransferLeadership,
 }
 
@@ -100,7 +100,7 @@ impl MembershipStep {
                 let name = nodes.iter().find(|(id, _)| id == node).map_or("a node", |(_, row)| &row.name);
                 format!("removing replaced node {name}")
             }
-            Self::TransferLeadership => "transferring leadership before this node is replaced".to_owned(),
+            Self::TransferLeadership => "transferring leadership before this node is removed".to_owned(),
         }
     }
 }
@@ -135,7 +135,9 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
     // Existing voters keep their votes, and learners that have caught up become voters, up to `VOTERS_MAX`.
     let mut voters: BTreeSet<ReplicaId> = raft.voters.intersection(&wanted).copied().collect();
     let is_due = |row: &&NodeRow| raft.current.contains(&row.replica) && row.replaces.is_none();
-    for row in nodes.iter().map(|(_, row)| row).filter(is_due) {
+    let mut due: Vec<&NodeRow> = nodes.iter().map(|(_, row)| row).filter(is_due).collect();
+    due.sort_by_key(|row| row.is_leaving);
+    for row in &due {
         if voters.len() < VOTERS_MAX {
             voters.insert(row.replica);
         }
@@ -146,8 +148,15 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         let are_few = nodes.iter().filter(|(_, row)| row.replaces.is_none()).count() < VOTERS_MAX;
         voters = if are_few || raft.voters.len() <= 1 { BTreeSet::from([raft.me]) } else { raft.voters.clone() };
     }
-    let spare = nodes.iter().map(|(_, row)| row).filter(is_due).find(|row| !voters.contains(&row.replica));
-    let lost = voters.intersection(&raft.lost).next().copied();
+    let spare = due.iter().find(|row| !voters.contains(&row.replica));
+    let is_leaving = |replica: ReplicaId| nodes.iter().any(|(_, row)| row.replica == replica && row.is_leaving);
+    let may_leave = |voter: &&ReplicaId| {
+        **voter != raft.me
+            && is_leaving(**voter)
+            && spare.is_some_and(|spare| !spare.is_leaving)
+            && voters.iter().all(|other| other == *voter || raft.current.contains(other))
+    };
+    let lost = voters.intersection(&raft.lost).next().or_else(|| voters.iter().find(may_leave)).copied();
     if voters == raft.voters
         && let (Some(spare), Some(lost)) = (spare, lost)
     {
@@ -158,7 +167,10 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         return Some(MembershipStep::Voters(voters));
     }
     let gone: BTreeSet<ReplicaId> = raft.learners.difference(&wanted).copied().collect();
-    (!gone.is_empty()).then_some(MembershipStep::Forget(gone))
+    if !gone.is_empty() {
+        return Some(MembershipStep::Forget(gone));
+    }
+    (is_leaving(raft.me) && due.iter().any(|row| !row.is_leaving)).then_some(MembershipStep::TransferLeadership)
 }
 
 fn members(
@@ -238,7 +250,10 @@ impl Membership {
                 ChangeMembers::ReplaceAllVoters(voters)
             }
             MembershipStep::Forget(gone) => ChangeMembers::RemoveNodes(gone),
-            MembershipStep::Replaced(node) => return self.directory.node_table().erase_node(node).await,
+            MembershipStep::Replaced(node) => {
+                let writing = self.directory.writing().await?;
+                return writing.commit(self.directory.node_table().erasure(node)?).await;
+            }
             MembershipStep::TransferLeadership => {
                 self.route.set_drained(true);
                 return Ok(());
@@ -279,6 +294,7 @@ mod tests {
             state_format: FORMAT_VERSION,
             zone: String::new(),
             features: Vec::new(),
+            is_leaving: false,
         };
         (NodeId::new(id), row)
     }
@@ -344,6 +360,19 @@ mod tests {
     fn leader_that_is_being_replaced_transfers_leadership_first() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(1))];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::TransferLeadership));
+    }
+
+    #[test]
+    fn leaving_voters_hand_over_their_votes_while_the_others_are_current_and_the_leader_goes_last() {
+        let mut nodes: Vec<_> = (1..=5).map(|id| node(id, None)).collect();
+        (nodes[0].1.is_leaving, nodes[1].1.is_leaving) = (true, true);
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4, 5], &[1, 2, 3, 5])), Some(voters(&[1, 3, 5])));
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4, 5], &[1, 2])), None);
+
+        let last = raft(&[1, 3, 5], &[2, 4], &[1, 2, 3, 4, 5]);
+        assert_eq!(next_step(&nodes, &last), Some(MembershipStep::TransferLeadership));
+        assert_eq!(next_step(&nodes, &RaftMembers { me: 30, ..last.clone() }), Some(voters(&[3, 4, 5])));
+        assert_eq!(next_step(&nodes, &RaftMembers { me: 30, current: [10, 30, 40].into(), ..last }), None);
     }
 
     #[test]

@@ -113,6 +113,8 @@ pub struct NodeView {
     pub voter: bool,
     /// Whether the node is drained. Known only to the node itself and to the active node.
     pub draining: Option<bool>,
+    /// Whether the node is handing over its replicas, in order to be removed.
+    pub is_leaving: bool,
     /// The number of log entries that the node lacks. Known only to the active node.
     pub lag_entries: Option<u64>,
     /// The replication lag in time: the node has every entry that was committed at least this long ago. `None` if
@@ -251,6 +253,7 @@ impl Membership {
                 disk: condition.copied().map(DiskView::from),
                 voter: votes,
                 draining: (is_here || leads).then_some(draining),
+                is_leaving: rows.iter().any(|(_, row)| row.replica == member.replica && row.is_leaving),
                 lag_entries: leads.then_some(lag_entries),
                 lag,
                 needed: None,

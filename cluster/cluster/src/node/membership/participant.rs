@@ -27,7 +27,7 @@ pub(crate) struct Membership {
     pub(super) route: Arc<LeaderRoute>,
     pub(super) clock: Arc<dyn Clock>,
     /// Wakes the keeper when the registry's nodes have changed.
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
     /// Held during a change of the voters, and during a leadership transfer, which needs stable voters.
     pub(super) changing_voters: Mutex<()>,
     pub(super) lags: ReplicaLags,

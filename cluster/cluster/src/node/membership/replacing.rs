@@ -14,7 +14,7 @@ use crate::limits::NODE_OFFLINE_AFTER;
 
 impl Membership {
     /// Fails unless the node with this name and replica id is lost, as far as the leader can tell.
-    pub(super) fn check_lost(&self, raft: &Raft, name: &str, replica: ReplicaId) -> Result<(), NodeChangeError> {
+    pub(crate) fn check_lost(&self, raft: &Raft, name: &str, replica: ReplicaId) -> Result<(), NodeChangeError> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         if replica == metrics.id || answers(&metrics, replica) {

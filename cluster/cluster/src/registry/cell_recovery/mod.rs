@@ -16,6 +16,8 @@
 
 mod recovery;
 mod rows;
+mod standing;
 mod survivor;
 
 pub(crate) use recovery::CellRecoveries;
+pub use standing::ReplicaStanding;

@@ -3,32 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::consensus::ReplicaId;
 
+use super::ReplicaStanding;
 use crate::limits::{CELL_HEALTH_TIMEOUT, VOTERS_MAX};
 use crate::node::zones::fill_voters;
 use crate::node::{MemberRequest, NodeHandle};
 use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 use crate::registry::{CellView, RegistryHandle};
-
-/// The state of a node's replica of a further cell.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum ReplicaStanding {
-    /// The node has no rows of the group.
-    NoCopy,
-    /// The node has rows, and no vote.
-    Copy,
-    /// The node has rows and a vote.
-    Votes,
-    /// The node leads the group, with a majority.
-    Leads,
-}
 
 /// The state that a node's cell reconciler keeps about recoveries.
 #[derive(Default)]
@@ -60,15 +46,6 @@ impl NodeHandle {
 }
 
 impl CellRecovery {
-    /// Asks a node, which may be this one, for the state of its replica of a group. Returns `None` if it does not
-    /// respond.
-    async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<ReplicaStanding> {
-        if node == self.node.membership.own.replica {
-            return Some(self.standing(group));
-        }
-        timeout(CELL_HEALTH_TIMEOUT, self.node.ask_node(node, &MemberRequest::Standing(group))).await.ok()?.ok()
-    }
-
     /// The state of this node's replica of a group.
     pub(crate) fn standing(&self, group: CellId) -> ReplicaStanding {
         let reader = self.node.storage.lock().as_ref().and_then(|storage| storage.reader().group(group).ok());
@@ -171,29 +148,18 @@ impl RegistryHandle {
         }
         let registry = &self.node.registry;
         let row = registry.further_cell_named(name)?;
-        let members: Vec<_> = registry
-            .node_table()
-            .members()?
-            .into_iter()
-            .filter(|member| row.voters.contains(&member.replica))
-            .collect();
-        let recovery = self.node.cell_recovery();
-        let standings = join_all(members.iter().map(|member| recovery.standing_of(member.replica, row.cell))).await;
-        let with = |is_wanted: fn(ReplicaStanding) -> bool| -> Vec<&str> {
-            let found = members.iter().zip(&standings).filter(|(_, standing)| standing.is_some_and(is_wanted));
-            found.map(|(member, _)| &*member.name).collect()
-        };
-        let voting = with(|standing| matches!(standing, ReplicaStanding::Votes | ReplicaStanding::Leads));
-        let is_led = !with(|standing| matches!(standing, ReplicaStanding::Leads)).is_empty();
-        if row.recovery.is_none() && (is_led || voting.len() > row.voters.len().min(VOTERS_MAX) / 2) {
+        let standing = self.standing_of(&row, &[]).await?;
+        if row.recovery.is_none() && !standing.has_lost_majority() {
             return Err(CellChangeError::NotLost(format!(
                 "cell {name} has not lost its majority: {} are responding. If none of them is the leader, check the \
                  network between them and their disks",
-                voting.join(", ")
+                standing.voting().join(", ")
             )));
         }
-        let copies = with(|standing| !matches!(standing, ReplicaStanding::NoCopy));
-        let Some(survivor) = members.iter().find(|member| member.name == from && copies.contains(&from)) else {
+        let copies = standing.copies();
+        let Some((survivor, _)) =
+            standing.replicas.iter().find(|(member, _)| member.name == from && copies.contains(&from))
+        else {
             let instead = if copies.is_empty() {
                 "no other node has a replica either. Start one of the cell's nodes with its disk, or restore a backup"
                     .to_owned()

@@ -27,11 +27,21 @@ pub(crate) struct ControllerState {
     speedup: u32,
     pub(super) presences: Mutex<BTreeMap<ReplicaId, Presence>>,
     activity: Mutex<Option<String>>,
+    cells_needed: Mutex<Option<u64>>,
+    /// Held during the removal of a node.
+    pub(crate) removals: tokio::sync::Mutex<()>,
 }
 
 impl ControllerState {
     pub(crate) fn new(speedup: u32) -> Self {
-        Self { started: Instant::now(), speedup, presences: Mutex::default(), activity: Mutex::default() }
+        Self {
+            started: Instant::now(),
+            speedup,
+            presences: Mutex::default(),
+            activity: Mutex::default(),
+            cells_needed: Mutex::default(),
+            removals: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -53,6 +63,8 @@ pub struct BalanceStatus {
     pub moves_replicas: bool,
     /// The current step with its reason, or the reason to wait. `None`: there is nothing to do.
     pub activity: Option<String>,
+    /// The number of further cells that the nodes and their load call for. Known only while balancing is on.
+    pub cells_needed: Option<u64>,
 }
 
 impl RegistryHandle {
@@ -63,6 +75,7 @@ impl RegistryHandle {
             is_enabled: self.node.registry.cluster()?.balances,
             moves_replicas: self.node.registry.node_table().is_in_use(ClusterFeature::REPLICA_MOVES)?,
             activity: self.node.controller.activity.lock().clone(),
+            cells_needed: *self.node.controller.cells_needed.lock(),
         })
     }
 
@@ -110,6 +123,7 @@ impl Controller {
             return Ok(None);
         }
         let mut cluster = self.observer.observe(node).await?;
+        *node.controller.cells_needed.lock() = super::sites::cells_needed(&cluster);
         let now = node.controller.now();
         self.failure.take_if(|(_, at)| now > *at + SETTLE_TIME);
         self.sent.retain(|_, at| now < *at + SETTLE_AFTER_FAILURE);
@@ -147,6 +161,9 @@ impl Controller {
             Action::MoveLeader { cell, to } if node.role_in(cell).is_active() => node.hand_over_cell(cell, to).await,
             Action::MoveLeader { cell, to } => node.ask_leader(cell, &MemberRequest::HandOver(cell, to)).await,
             Action::AddCell { name, near } => Ok(node.registry().add_cell(&name, Some(&near), None).await.map(drop)?),
+            Action::RemoveCell { name } => {
+                node.registry.remove_cell(&name).await.map_err(|error| Refusal::Invalid { message: error.to_string() })
+            }
             Action::MoveSite { site, from, to } => {
                 self.is_levelling = true;
                 let seen = node.registry.latest_move(&site)?;

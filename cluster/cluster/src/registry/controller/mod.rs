@@ -21,4 +21,6 @@ mod tests;
 
 pub use driver::BalanceStatus;
 pub(crate) use driver::{ControllerState, run_controller};
+pub(crate) use model::CellReport;
+pub(crate) use observer::fetch_report;
 pub(crate) use report::SiteSizes;

@@ -7,8 +7,7 @@ use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
-use crate::FIRST_CELL;
-use crate::registry::directory::{CellRow, FIRST_CELL_NAME};
+use crate::registry::directory::CellRow;
 
 /// A node's fitness for work, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +17,8 @@ pub(super) enum Fitness {
     Settling,
     /// Drained, catching up, or unable to write.
     Unfit,
+    /// About to be removed, whatever else its state is.
+    Leaving,
     Offline,
     /// Offline for so long that its replicas are replaced.
     Lost,
@@ -34,13 +35,13 @@ pub(super) struct NodeModel {
 /// A cell as its leader sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CellReport {
-    pub(super) leader: ReplicaId,
+    pub(crate) leader: ReplicaId,
     /// The committed voters; empty during a membership change.
-    pub(super) voters: BTreeSet<ReplicaId>,
+    pub(crate) voters: BTreeSet<ReplicaId>,
     /// The voters that the cell's row asks for, in the leader's replica of the registry.
     pub(super) wanted: BTreeSet<ReplicaId>,
     /// The members that respond and have caught up.
-    pub(super) current: BTreeSet<ReplicaId>,
+    pub(crate) current: BTreeSet<ReplicaId>,
     /// `None`: not requested, or still being counted.
     pub(super) load: Option<CellLoad>,
 }
@@ -70,13 +71,15 @@ pub(super) struct CellModel {
     pub(super) is_settled: bool,
     /// Whether the cell's replica move has timed out, or its target has been unfit for `SETTLE_TIME`.
     pub(super) is_overdue: bool,
+    /// Whether the controller added the cell, and it has no sites, and has had no leader for `SETTLE_TIME`.
+    pub(super) is_abandoned: bool,
     /// The target node of a recently withdrawn replica move, which the next move avoids.
     pub(super) failed_target: Option<ReplicaId>,
 }
 
 impl CellModel {
     pub(super) fn name(&self) -> &str {
-        if self.row.cell == FIRST_CELL { FIRST_CELL_NAME } else { &self.row.name }
+        self.row.display_name()
     }
 
     pub(super) fn leader(&self) -> Option<ReplicaId> {
@@ -153,6 +156,9 @@ pub(super) enum Action {
     AddCell {
         name: String,
         near: String,
+    },
+    RemoveCell {
+        name: String,
     },
     MoveSite {
         site: SiteId,

@@ -11,6 +11,7 @@ use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
 use super::model::{CellModel, CellReport, ClusterModel, Fitness, NodeModel};
+use super::sites::AUTO_CELL_PREFIX;
 use crate::limits::{CELL_HEALTH_TIMEOUT, DRAIN_LIFE, REPLICA_MOVE_TIMEOUT, SETTLE_TIME, VOTE_MOVES_AFTER};
 use crate::node::membership::overview::NodeState;
 use crate::node::{MemberRequest, NodeHandle};
@@ -55,11 +56,15 @@ impl Observer {
             if cluster.balances { run_blocking(move || registry.moves_under_way()).await? } else { Vec::new() };
         let rows = node.registry.cells()?;
         let with_load = cluster.balances && moving.is_empty();
-        let reports = join_all(rows.iter().map(|row| report(node, row.cell, with_load))).await;
+        let reports = join_all(rows.iter().map(|row| fetch_report(node, row.cell, with_load))).await;
         let now = node.controller.now();
         let nodes = self.nodes(node, now)?;
-        let cells: Vec<_> =
+        let mut cells: Vec<_> =
             rows.into_iter().zip(reports).map(|(row, report)| self.cell(row, report, &nodes, now)).collect();
+        for cell in cells.iter_mut().filter(|cell| cell.report.is_none() && cell.is_settled) {
+            let CellRow { name, recovery: None, follows: None, .. } = &cell.row else { continue };
+            cell.is_abandoned = name.starts_with(AUTO_CELL_PREFIX) && node.registry.empty_cell(name).is_ok();
+        }
         // A site move pauses balancing only while all cells respond. It could otherwise be waiting for a cell that is
         // down, and pause balancing indefinitely.
         let moving = moving.first().filter(|_| cells.iter().all(|cell| cell.report.is_some()));
@@ -85,6 +90,7 @@ impl Observer {
         CellModel {
             is_settled: self.leaders.observe(row.cell, report.as_ref().map(|report| report.leader), now) >= SETTLE_TIME,
             is_overdue: self.targets.observe(row.cell, row.target(), now) >= REPLICA_MOVE_TIMEOUT || stays_unfit,
+            is_abandoned: false,
             failed_target: self.withdrawals.get(&row.cell).map(|(target, _)| *target),
             report: report.filter(|_| row.recovery.is_none() && row.follows.is_none()),
             row,
@@ -107,6 +113,7 @@ impl Observer {
             }
             let age = self.offline.observe(row.replica, view.state == NodeState::Away, now);
             let fitness = match view.state {
+                _ if row.is_leaving => Fitness::Leaving,
                 NodeState::Away if age >= if is_drained { DRAIN_LIFE } else { VOTE_MOVES_AFTER } => Fitness::Lost,
                 NodeState::Away => Fitness::Offline,
                 NodeState::Joining => Fitness::Unfit,
@@ -122,7 +129,7 @@ impl Observer {
 
 /// Fetches a cell's report from its leader. Returns `None` if that fails, also if the leader's release lacks the
 /// request.
-async fn report(node: &NodeHandle, cell: CellId, with_load: bool) -> Option<CellReport> {
+pub(crate) async fn fetch_report(node: &NodeHandle, cell: CellId, with_load: bool) -> Option<CellReport> {
     if node.role_in(cell).is_active() {
         return node.report_cell(cell, with_load).await.ok();
     }

@@ -1,6 +1,6 @@
 //! The order of the controller's rules.
 
-use super::model::{ClusterModel, Fitness, NodeModel, Step};
+use super::model::{Action, ClusterModel, Fitness, NodeModel, Step};
 use super::{leaders, replicas, sites};
 use crate::limits::VOTERS_MAX;
 
@@ -23,6 +23,10 @@ pub(super) fn next_step(cluster: &ClusterModel) -> Result<Option<Step>, String> 
 fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
     if let Some(reason) = &cluster.pause {
         return Err(reason.clone());
+    }
+    if let Some(cell) = cluster.cells.iter().find(|cell| cell.is_abandoned) {
+        let text = format!("deleting cell {}, which has neither a leader nor sites", cell.name());
+        return Ok(Some(Step { action: Action::RemoveCell { name: cell.name().to_owned() }, text }));
     }
     // Wait for elections, during which the counts of leaders are wrong. A cell that has had no leader for the settling
     // time no longer blocks leadership transfers in other cells.
@@ -57,6 +61,7 @@ fn reason_to_wait(cluster: &ClusterModel, node: &NodeModel) -> Option<String> {
         Fitness::Ready => return None,
         Fitness::Settling => "has only recently started, or has a slow disk",
         Fitness::Unfit => "is drained, catching up or unable to write",
+        Fitness::Leaving => &format!("is leaving; `twinctl node delete {name}` finishes that"),
         Fitness::Offline if has_spare && has_replicas && cluster.moves_replicas => {
             "is offline; its cells are repaired if it stays away"
         }

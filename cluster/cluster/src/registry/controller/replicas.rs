@@ -11,7 +11,7 @@ use crate::limits::VOTERS_MAX;
 use crate::node::zones::{is_within, nearness};
 use crate::registry::directory::CellRow;
 
-/// Finishes or withdraws a cell's replica move, or replaces a removed or lost voter. `Err` is the reason to wait.
+/// Finishes or withdraws a cell's replica move, or replaces a removed, lost or leaving voter. `Err` is the reason to wait.
 pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<Step>, String> {
     let CellRow { name, voters, .. } = &cell.row;
     if let Some(removed) = voters.iter().find(|voter| cluster.node(**voter).is_none()) {
@@ -21,7 +21,7 @@ pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<
         return end_move(cluster, cell, leaving, target).map(Some);
     }
     let Some(lost) = voters.iter().copied().find(|voter| cluster.fitness(*voter) == Fitness::Lost) else {
-        return Ok(None);
+        return replace_leaving(cluster, cell);
     };
     let blocked = |why: &str| format!("cannot replace offline node {} in cell {name}: {why}", cluster.name(lost));
     if !cluster.moves_replicas {
@@ -33,22 +33,62 @@ pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<
     if cell.report.is_none() || voters.len() != VOTERS_MAX {
         return Err(blocked("the cell has no leader, or is being recovered"));
     }
-    let is_busy = |node| cluster.cells.iter().any(|cell| cell.report.is_some() && cell.row.target() == Some(node));
-    let target = spares(cluster, &cell.row)
-        .filter(|node| node.fitness <= Fitness::Settling && keeps_zones_apart(cluster, &cell.row, lost, node))
-        .min_by_key(|node| {
-            (
-                cell.failed_target == Some(node.replica),
-                Reverse(nearness(cluster.zone(lost), &node.zone)),
-                cluster.replica_count(node.replica),
-            )
-        })
+    let target = successor(cluster, cell, lost)
+        .filter(|node| keeps_zones_apart(cluster, &cell.row, lost, node))
         .ok_or_else(|| blocked("add a node, in that node's zone if it has one"))?;
-    if is_busy(target.replica) {
-        return Err(format!("cell {name} waits for {} to finish copying another cell", target.name));
-    }
     let text = format!("repairing cell {name}: {} replaces {}, which is offline", target.name, cluster.name(lost));
-    Ok(Some(begin_move(&cell.row, lost, target, text)))
+    begin_move_when_free(cluster, &cell.row, lost, target, text)
+}
+
+/// Moves a replica off a leaving node, while the cell's other voters are healthy.
+fn replace_leaving(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<Step>, String> {
+    let row = &cell.row;
+    let is_current = |voter: &ReplicaId| cell.report.as_ref().is_some_and(|report| report.current.contains(voter));
+    let leaving = row.voters.iter().copied().filter(|voter| cluster.fitness(*voter) == Fitness::Leaving);
+    // One that is offline goes first, since the others wait for it.
+    let Some(from) = leaving.min_by_key(is_current) else {
+        return Ok(None);
+    };
+    let blocked = |why: &str| format!("cell {} cannot leave {} yet: {why}", row.name, cluster.name(from));
+
+    if !cell.is_steady() || !without(row, from).iter().all(is_current) {
+        return Err(blocked("its other replicas are offline or catching up"));
+    }
+
+    let target = successor(cluster, cell, from).ok_or_else(|| blocked("no other node is ready to take it"))?;
+    let text = format!(
+        "moving a replica of cell {} from {}, which is leaving, to {}",
+        row.name,
+        cluster.name(from),
+        target.name
+    );
+    begin_move_when_free(cluster, row, from, target, text)
+}
+
+/// The best node to take over a replica. It keeps the zones apart, if any does.
+fn successor<'a>(cluster: &'a ClusterModel, cell: &'a CellModel, from: ReplicaId) -> Option<&'a NodeModel> {
+    spares(cluster, &cell.row).filter(|node| node.fitness <= Fitness::Settling).min_by_key(|node| {
+        (
+            !keeps_zones_apart(cluster, &cell.row, from, node),
+            cell.failed_target == Some(node.replica),
+            Reverse(nearness(cluster.zone(from), &node.zone)),
+            cluster.replica_count(node.replica),
+        )
+    })
+}
+
+/// A node copies one cell at a time.
+fn begin_move_when_free(
+    cluster: &ClusterModel,
+    row: &CellRow,
+    from: ReplicaId,
+    to: &NodeModel,
+    text: String,
+) -> Result<Option<Step>, String> {
+    if cluster.cells.iter().any(|cell| cell.report.is_some() && cell.row.target() == Some(to.replica)) {
+        return Err(format!("cell {} waits for {} to finish copying another cell", row.name, to.name));
+    }
+    Ok(Some(begin_move(row, from, to, text)))
 }
 
 /// Replaces a removed node in a cell's row. Its replica id is never reused, so this needs neither a move nor the

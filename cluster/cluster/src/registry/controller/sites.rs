@@ -6,24 +6,37 @@ use super::model::{Action, CellLoad, CellModel, ClusterModel, MovableSite, NodeM
 use crate::FIRST_CELL;
 use crate::limits::{CELL_GATEWAYS, CELL_TWINS, CELLS_MAX, LEVELLING_BEGINS_PART, LEVELLING_ENDS_PART, VOTERS_MAX};
 
+/// The start of the names of the cells that the controller adds.
+pub(super) const AUTO_CELL_PREFIX: &str = "auto-";
+
 type Loaded<'a> = (&'a CellModel, &'a CellLoad);
 
 fn loaded(cell: &CellModel) -> Option<Loaded<'_>> {
     Some((cell, cell.report.as_ref()?.load.as_ref()?))
 }
 
+/// How many further cells the nodes, the twins and the gateways each call for.
+fn needs(cluster: &ClusterModel) -> [(u64, &'static str); 3] {
+    let sum = |of: fn(&CellLoad) -> u64| cluster.cells.iter().filter_map(loaded).map(|(_, load)| of(load)).sum::<u64>();
+    [
+        (cluster.nodes.len() as u64, "nodes"),
+        (sum(|load| load.twins).div_ceil(CELL_TWINS), "twins"),
+        (sum(|load| load.gateways).div_ceil(CELL_GATEWAYS), "gateways"),
+    ]
+}
+
+/// How many further cells balancing would add to a cluster without any. `None` while a cell's load is unknown.
+pub(super) fn cells_needed(cluster: &ClusterModel) -> Option<u64> {
+    let is_known = cluster.cells.iter().all(|cell| loaded(cell).is_some());
+    needs(cluster).into_iter().map(|(needed, _)| needed).max().filter(|_| is_known)
+}
+
 pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     if !cluster.balances || cluster.nodes.len() < VOTERS_MAX || cluster.cells.len() >= CELLS_MAX {
         return None;
     }
-    let sum = |of: fn(&CellLoad) -> u64| cluster.cells.iter().filter_map(loaded).map(|(_, load)| of(load)).sum::<u64>();
-    let needs = [
-        (cluster.nodes.len() as u64, "nodes"),
-        (sum(|load| load.twins).div_ceil(CELL_TWINS), "twins"),
-        (sum(|load| load.gateways).div_ceil(CELL_GATEWAYS), "gateways"),
-    ];
     let cells = cluster.further_cells();
-    let (_, cause) = needs.into_iter().find(|(needed, _)| *needed > cells.len() as u64)?;
+    let (_, cause) = needs(cluster).into_iter().find(|(needed, _)| *needed > cells.len() as u64)?;
     // A cell keeps the zone of its first leader, so zones get cells in proportion to their nodes.
     let rank = |node: &&NodeModel| {
         let cells_in_zone = cells.iter().filter(|cell| cell.row.zone == node.zone).count();
@@ -36,7 +49,7 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     };
     let near = cluster.nodes.iter().min_by_key(rank)?.name.clone();
     let name = (1..=CELLS_MAX)
-        .map(|number| format!("auto-{number}"))
+        .map(|number| format!("{AUTO_CELL_PREFIX}{number}"))
         .find(|name| cells.iter().all(|cell| cell.name() != name))?;
     let text = format!("adding cell {name} on {near}, for the number of {cause}");
     Some(Step { action: Action::AddCell { name, near }, text })

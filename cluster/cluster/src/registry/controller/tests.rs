@@ -46,6 +46,7 @@ fn cluster(zones: &[&str], cells: &[[u64; 3]]) -> ClusterModel {
             report: Some(report),
             is_settled: true,
             is_overdue: false,
+            is_abandoned: false,
             failed_target: None,
         });
     }
@@ -84,7 +85,7 @@ fn settle(cluster: &mut ClusterModel) -> Result<usize, String> {
                 load(cluster, to.get()).twins += site.twins;
                 load(cluster, to.get()).movable.push(site);
             }
-            Action::AddCell { .. } => return Err(step.text),
+            Action::AddCell { .. } | Action::RemoveCell { .. } => return Err(step.text),
         }
     }
     panic!("the steps do not end: {cluster:#?}");
@@ -234,4 +235,31 @@ fn node_counts_as_stable_one_minute_after_a_planned_restart_and_ten_after_a_fail
         presence.observe(true, at(2000));
         assert!(!presence.is_settled(at(1999 + wait)) && presence.is_settled(at(2000 + wait)));
     }
+}
+
+#[test]
+fn leaving_nodes_hand_over_every_replica_even_if_zones_must_then_be_shared() {
+    let mut cluster = cluster(&["a", "b", "c", "a", "b", "c"], &[[1, 2, 3], [4, 5, 6], [3, 4, 5], [6, 1, 2]]);
+    for leaving in [2, 4, 5] {
+        cluster.nodes[leaving].fitness = Fitness::Leaving;
+    }
+
+    report(&mut cluster, 2).current.remove(&2);
+    assert_eq!(
+        settle(&mut cluster).unwrap_err(),
+        "cell c2 cannot leave n3 yet: its other replicas are offline or catching up"
+    );
+
+    report(&mut cluster, 2).current.insert(2);
+    assert!(settle(&mut cluster).unwrap_err().contains("n3, which is leaving"));
+    assert!(cluster.further_cells().iter().all(|cell| cell.row.wanted_voters() == [1, 2, 4].into()));
+}
+
+#[test]
+fn of_two_leaving_voters_the_offline_one_is_replaced_first() {
+    let mut cluster = cluster(&[""; 5], &[[1, 2, 3]]);
+    (cluster.nodes[0].fitness, cluster.nodes[1].fitness) = (Fitness::Leaving, Fitness::Leaving);
+    report(&mut cluster, 2).current.remove(&2);
+
+    assert!(next_step(&cluster).unwrap().unwrap().text.contains("from n2, which is leaving"));
 }

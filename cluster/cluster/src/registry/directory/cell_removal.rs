@@ -61,7 +61,8 @@ impl CellDirectory {
         row.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })
     }
 
-    fn empty_cell(&self, name: &str) -> Result<CellRow, CellChangeError> {
+    /// The row of a further cell that may be removed.
+    pub(crate) fn empty_cell(&self, name: &str) -> Result<CellRow, CellChangeError> {
         let not_empty = |message| Err(CellChangeError::NotEmpty(message));
         if name == FIRST_CELL_NAME {
             return not_empty(format!(

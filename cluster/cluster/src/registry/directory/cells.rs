@@ -123,6 +123,12 @@ impl CellDirectory {
         if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
             return refuse(format!("node {} runs a release that supports only one cell: upgrade it first", node.name));
         }
+        if let Some((_, node)) = nodes.iter().find(|(_, node)| node.is_leaving) {
+            return refuse(format!("node {0} is leaving: finish that with `twinctl node delete {0}` first", node.name));
+        }
+        if voters.iter().any(|voter| nodes.iter().all(|(_, node)| node.replica != *voter)) {
+            return refuse("a node has just been removed: try again".to_owned());
+        }
         if cells.len() >= CELLS_MAX {
             return refuse(format!("the cluster already has {CELLS_MAX} cells, which is the limit"));
         }

@@ -133,6 +133,7 @@ impl CellDirectory {
             state_format: FORMAT_READ,
             zone: String::new(),
             features: Vec::new(),
+            is_leaving: false,
         };
         let cell = CellRow::first(1);
         let site = SiteRow::new(EnrolmentPolicy::Registered, 0);

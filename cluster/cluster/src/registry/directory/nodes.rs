@@ -20,6 +20,11 @@ use crate::limits::NODES_MAX;
 use crate::rows::{decode, encode};
 
 impl NodeRow {
+    /// The change that stores this row.
+    pub(crate) fn change(&self, id: NodeId) -> RowChange {
+        RowChange::put(Family::Node, node_family::key(id), encode(self))
+    }
+
     /// The node's name after it is started with the name `given`: that name, unless another of `nodes` has it.
     pub(crate) fn name_when_given(&self, given: &str, nodes: &[(NodeId, Self)]) -> String {
         let is_taken = nodes.iter().any(|(_, row)| row.replica != self.replica && row.name == given);
@@ -87,23 +92,16 @@ impl NodeTable<'_> {
     pub(crate) async fn set_zone(self, replica: ReplicaId, zone: String) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         match self.nodes()?.into_iter().find(|(_, row)| row.replica == replica && row.zone != zone) {
-            Some((id, row)) => {
-                let row = NodeRow { zone, ..row };
-                writing.commit(vec![RowChange::put(Family::Node, node_family::key(id), encode(&row))]).await
-            }
+            Some((id, row)) => writing.commit(vec![NodeRow { zone, ..row }.change(id)]).await,
             None => writing.confirm().await,
         }
     }
 
-    /// Deletes a node's row. Its replacement, if any, becomes an ordinary node.
-    pub(crate) async fn erase_node(self, node: NodeId) -> Result<(), Refusal> {
-        let writing = self.directory.writing().await?;
-        let mut changes = vec![RowChange::delete(Family::Node, node_family::key(node))];
-        for (id, row) in self.nodes()?.into_iter().filter(|(_, row)| row.replaces == Some(node.get())) {
-            let row = NodeRow { replaces: None, ..row };
-            changes.push(RowChange::put(Family::Node, node_family::key(id), encode(&row)));
-        }
-        writing.commit(changes).await
+    /// The changes that delete a node's row. Its replacement, if any, becomes an ordinary node.
+    pub(crate) fn erasure(self, node: NodeId) -> Result<Vec<RowChange>, Refusal> {
+        let replacements = self.nodes()?.into_iter().filter(|(_, row)| row.replaces == Some(node.get()));
+        let replacements = replacements.map(|(id, row)| NodeRow { replaces: None, ..row }.change(id));
+        Ok([RowChange::delete(Family::Node, node_family::key(node))].into_iter().chain(replacements).collect())
     }
 
     /// Updates the leader's own row with its name, key and addresses. In a new lineage, also gives the cluster a new
@@ -164,9 +162,10 @@ impl NodeTable<'_> {
             state_format: FORMAT_READ,
             zone: own.zone.clone(),
             features: features.to_vec(),
+            is_leaving: own.is_leaving && !needs_new_incarnation,
         };
         if *own != row {
-            changes.push(RowChange::put(Family::Node, node_family::key(id), encode(&row)));
+            changes.push(row.change(id));
         }
         if needs_new_incarnation {
             debug_assert_eq!(me.replica, FOUNDING_REPLICA, "a restored node begins as the founder did");

@@ -132,6 +132,8 @@ record! {
         pub zone: String = String::new(),
         /// The named [cluster features](twin_storage::ClusterFeature) that the node supports.
         pub features: Vec<String> = Vec::new(),
+        /// Whether the node hands over its replicas and its vote, in order to be removed. Needs the feature `node-leaving`.
+        pub is_leaving: bool = false,
     }
 }
 
@@ -177,6 +179,11 @@ record! {
 }
 
 impl CellRow {
+    /// The name by which operators know the cell.
+    pub(crate) fn display_name(&self) -> &str {
+        if self.cell == crate::FIRST_CELL { super::FIRST_CELL_NAME } else { &self.name }
+    }
+
     /// The voters after the move that is under way, if any.
     pub(crate) fn wanted_voters(&self) -> BTreeSet<ReplicaId> {
         self.voters.iter().copied().filter(|voter| Some(*voter) != self.leaving).collect()

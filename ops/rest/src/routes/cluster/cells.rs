@@ -5,7 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::cluster as api;
 use twin_cluster::zones::Zone;
-use twin_cluster::{CellChangeError, CellView};
+use twin_cluster::{CellChangeError, CellView, ReplicaStanding};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
@@ -98,8 +98,19 @@ routes! {
     }
 }
 
-fn cell_body(CellView { name, leader, voters, away, recovering_from, zone, within, sites }: CellView) -> api::Cell {
-    api::Cell { name, leader, nodes: voters, away, recovering_from, zone, within, sites }
+fn cell_body(view: CellView) -> api::Cell {
+    let CellView { name, leader, voters, away, recovering_from, zone, within, sites, replicas, leaderless, .. } = view;
+    let word = |standing| match standing {
+        Some(ReplicaStanding::Leads) => "leader",
+        Some(ReplicaStanding::Votes) => "voter",
+        Some(ReplicaStanding::Copy) => "learner",
+        Some(ReplicaStanding::NoCopy) => "no-copy",
+        None => "unreachable",
+    };
+
+    let replicas = replicas.into_iter().map(|(node, standing)| (node, word(standing).to_owned())).collect();
+    let leaderless_seconds = leaderless.map(|time| time.as_secs());
+    api::Cell { name, leader, nodes: voters, away, recovering_from, zone, within, sites, replicas, leaderless_seconds }
 }
 
 /// A new cell.
@@ -199,6 +210,7 @@ async fn balance(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     body.enabled = status.is_enabled;
     body.moves_replicas = status.moves_replicas;
     body.activity = status.activity;
+    body.cells_needed = status.cells_needed;
     json(StatusCode::OK, &body)
 }
 

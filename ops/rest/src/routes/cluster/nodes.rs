@@ -6,7 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::cluster as api;
 use twin_cluster::membership::changes::NodeChangeError;
 use twin_cluster::membership::overview::ClusterView;
-use twin_cluster::{GatewaysSummary, GroupView, NodeView};
+use twin_cluster::{Departure, GatewaysSummary, GroupView, NodeView};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
@@ -48,9 +48,31 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("removing a node (a retry gets 404 once the node is removed)"),
         openapi(
-            tag = "nodes", operation_id = "removeNode", summary = "Removes a node from the cluster",
+            tag = "nodes", operation_id = "removeNode", summary = "Removes a node at once, and repairs its cells afterwards",
             params(("name" = String, Path, description = "The node's name")),
             responses((status = 204, description = "Removed"), (status = 409, description = "The node cannot be removed: it is the active node (leader), or is needed for a majority"), (status = 404, description = "Node not found")),
+        )
+    }
+
+    POST "/nodes/{name}/leave" => leave {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("letting a node leave (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "leaveNode", summary = "Lets a node hand over its cells, and then removes it",
+            description = "Repeat the request until it responds with 204. An offline node is removed at once.",
+            params(("name" = String, Path, description = "The node's name")),
+            request_body(content = LeaveBody, content_type = "application/json"),
+            responses((status = 204, description = "Removed"), (status = 202, description = "The node is leaving", body = api::NodeLeaving), (status = 404, description = "Node not found"), (status = 409, description = "Too few nodes would stay, a majority needs the offline node, or a node runs an earlier release")),
+        )
+    }
+
+    DELETE "/nodes/{name}/leave" => stay {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("letting a node stay (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "cancelLeaveNode", summary = "Lets a leaving node stay",
+            params(("name" = String, Path, description = "The node's name")),
+            responses((status = 204, description = "The node is not leaving"), (status = 404, description = "Node not found")),
         )
     }
 
@@ -125,6 +147,7 @@ fn node_body(node: NodeView) -> api::Node {
         voter: Some(node.voter),
         needed: node.needed,
         draining: node.draining,
+        leaving: node.is_leaving,
         lag_entries: node.lag_entries,
         lag_ms: node.lag.map(|lag| lag.as_millis() as u64),
         groups: node.groups.into_iter().map(group_body).collect(),
@@ -160,6 +183,7 @@ impl From<NodeChangeError> for HttpProblem {
             NodeChangeError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "node-not-found", detail),
             NodeChangeError::Needed(_) => Self::new(StatusCode::CONFLICT, "node-needed", detail),
             NodeChangeError::Refused(refusal) => refusal.into(),
+            NodeChangeError::Feature(error) => error.into(),
         }
     }
 }
@@ -184,14 +208,56 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "removing a node").await?;
-    let name = node_name(&request)?;
-    if let Some(id) = crate::routes::content::contents(&rest)?.needed_from(&name).await? {
-        let message = format!(
+    erase(&rest, &node_name(&request)?, true).await??;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Removes a node, unless it has the only copies of a content.
+async fn erase(rest: &RestState, name: &str, may_leave_two: bool) -> Result<Result<(), NodeChangeError>, HttpProblem> {
+    let registry = rest.cluster.registry()?;
+    let _turn = registry.removal_turn().await;
+    Ok(match crate::routes::content::contents(rest)?.needed_from(name).await? {
+        Some(id) => Err(NodeChangeError::Needed(format!(
             "other nodes have yet to fetch content {id} from {name}: try again later, and check that they have room for the file"
-        );
-        return Err(NodeChangeError::Needed(message).into());
-    }
-    rest.cluster.registry()?.remove_node(&name).await?;
+        ))),
+        None => registry.remove_node(name, may_leave_two).await,
+    })
+}
+
+/// The request body for letting a node leave.
+#[derive(ToSchema)]
+#[schema(as = NodeLeave, rename_all = "camelCase")]
+#[allow(dead_code, reason = "describes a body that is read member by member")]
+pub(crate) struct LeaveBody {
+    /// Allows that only two nodes stay. Only one of them votes, and writes stop if it fails.
+    leave_two: Option<bool>,
+}
+
+async fn leave(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let may_leave_two = match members(body.value, &["leaveTwo"], "a removal")?.get("leaveTwo") {
+        None | Some(Value::Null) => false,
+        Some(Value::Bool(given)) => *given,
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/leaveTwo", "leaveTwo must be true or false")),
+    };
+
+    let name = node_name(&request)?;
+    let waits_for = match rest.cluster.registry()?.begin_leaving(&name, may_leave_two).await? {
+        Departure::Waiting(reason) => reason,
+        departure => match erase(&rest, &name, may_leave_two).await? {
+            Ok(()) => return Ok(HttpResponse::NoContent().finish()),
+            Err(NodeChangeError::Needed(reason)) if departure == Departure::Ready => reason,
+            Err(error) => return Err(error.into()),
+        },
+    };
+    json(StatusCode::ACCEPTED, &api::NodeLeaving { waits_for })
+}
+
+async fn stay(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    bodiless(payload, "letting a node stay").await?;
+    rest.cluster.registry()?.cancel_leaving(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 

@@ -11,6 +11,7 @@ use super::finding::{DoctorFindings, FindingSeverity};
 use super::survey::{NodeRestAddress, runs};
 use crate::client::Client;
 use crate::failure::CommandError;
+use crate::limits::LEADERLESS_SECONDS_MAX;
 
 /// Looks for stalled cells in `ready`, the `/readyz` answer of the node at `base`. Only a cell's leader knows that it commits nothing.
 pub(super) fn look_for_stalls(findings: &mut DoctorFindings, base: &str, ready: &str) -> Result<(), CommandError> {
@@ -20,7 +21,24 @@ pub(super) fn look_for_stalls(findings: &mut DoctorFindings, base: &str, ready: 
     findings.add(FindingSeverity::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
 }
 
-/// Looks at the list of cells. An earlier release has none.
+/// Names the automatic cells beyond those that are needed, as after the cluster has shrunk.
+fn look_for_surplus(findings: &mut DoctorFindings, further: &[Cell], needed: u64) -> Result<(), CommandError> {
+    let automatic = further.iter().rev().map(|cell| cell.name.as_str()).filter(|name| name.starts_with("auto-"));
+    let surplus: Vec<&str> = automatic.take(further.len().saturating_sub(needed as usize)).collect();
+    if surplus.is_empty() {
+        return Ok(());
+    }
+
+    let found = format!("the nodes need {needed} cells besides the first, but have {}", further.len());
+    let remedy = format!(
+        "run `twinctl cluster balance off`; for each of {}, run `twinctl site move --all-from CELL` and `twinctl cell delete CELL`; then \
+         turn balancing on again",
+        surplus.join(", ")
+    );
+    findings.add(FindingSeverity::Warning, "cells", &found, &remedy)
+}
+
+/// Looks at the list of cells, and returns the number of sites whose cell has no leader. An earlier release has no cells.
 ///
 /// **Invariant:** recovery is advised only where no majority of a cell's nodes answers, be it the active node or, at their `addresses`, this
 /// program.
@@ -28,12 +46,17 @@ pub(super) fn look(
     findings: &mut DoctorFindings,
     client: &Client,
     addresses: &[NodeRestAddress],
-) -> Result<(), CommandError> {
+) -> Result<usize, CommandError> {
     let seen = client.look(ApiPath::new("cells")).ok().filter(|seen| seen.status == StatusCode::OK);
     let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else {
-        return Ok(());
+        return Ok(0);
     };
-    if cells.len() > 1 && crate::commands::cluster::balance(client).is_some_and(|balance| !balance.moves_replicas) {
+    let unserved = cells.iter().filter(|cell| cell.leader.is_none()).map(|cell| cell.sites).sum();
+    let balance = if cells.len() > 1 { crate::commands::cluster::balance(client) } else { None };
+    if let Some(needed) = balance.as_ref().and_then(|balance| balance.cells_needed) {
+        look_for_surplus(findings, &cells[1..], needed)?;
+    }
+    if balance.is_some_and(|balance| !balance.moves_replicas) {
         let remedy = "once all nodes are upgraded, run `twinctl cluster balance on` or add a cell; earlier releases then cannot open the data";
         findings.add(
             FindingSeverity::Warning,
@@ -48,34 +71,55 @@ pub(super) fn look(
         let address = addresses.iter().find(|address| address.name == name && !address.is_displaced);
         address.is_some_and(|address| *asked.entry(name.to_owned()).or_insert_with(|| runs(client, &address.http)))
     };
-    for Cell { name, leader, nodes, away, recovering_from, sites, .. } in cells.into_iter().skip(1) {
-        let present: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
+    for Cell { name, leader, nodes, away, recovering_from, sites, replicas, leaderless_seconds, .. } in
+        cells.into_iter().skip(1)
+    {
+        let is_down = leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS_MAX);
+        let severity = if is_down { FindingSeverity::Wrong } else { FindingSeverity::Warning };
+        let standing = |node: &String| replicas.get(node).map_or("", String::as_str);
+        // A new cell's nodes have no replica either, but only for a moment.
+        let (empty, copies): (Vec<&String>, Vec<&String>) =
+            nodes.iter().filter(|node| !away.contains(node)).partition(|node| is_down && standing(node) == "no-copy");
+        let present: Vec<&String> =
+            copies.iter().copied().filter(|node| !is_down || standing(node) != "learner").collect();
         let seems_lost = present.len() <= nodes.len() / 2;
         let cut_off: Vec<&str> =
             away.iter().map(String::as_str).filter(|node| seems_lost && is_running(node)).collect();
-        let lost = format!("cell {name} (Raft group) has lost its majority: no response from {}", away.join(", "));
-        let (level, found, remedy) = match (recovering_from, present.first()) {
+        let mut causes = Vec::from_iter((!away.is_empty()).then(|| format!("no response from {}", away.join(", "))));
+        causes.extend(empty.iter().map(|node| format!("{node} has no replica")));
+        causes.extend(copies.iter().filter(|node| !present.contains(node)).map(|node| format!("{node} has no vote")));
+        let lost = format!("cell {name} (Raft group) has lost its majority: {}", causes.join("; "));
+
+        let (level, found, remedy) = match (recovering_from, present.first().or(copies.first())) {
             (Some(from), _) => (
                 FindingSeverity::Warning,
                 format!("cell {name} (Raft group) is being recovered from {from}"),
                 format!("the cell's sites are unavailable until recovery finishes; the log of {from} shows what it is waiting for"),
             ),
             (None, _) if present.len() > nodes.len() / 2 && leader.is_some() => continue,
+            (None, _) if present.len() > nodes.len() / 2 && is_down => (
+                severity,
+                format!("cell {name} has had no leader for {} s", leaderless_seconds.unwrap_or_default()),
+                format!("check the network between {} (UDP, --peer addresses), and their disks and logs", nodes.join(", ")),
+            ),
             (None, _) if present.len() > nodes.len() / 2 => (
-                FindingSeverity::Warning,
+                severity,
                 format!("cell {name} has no leader"),
                 "an election is in progress: retry in a few seconds. If this persists, check the network between the nodes of \
                  the cell (Raft group), and their disks"
                     .to_owned(),
             ),
             (None, _) if present.len() + cut_off.len() > nodes.len() / 2 => (
-                FindingSeverity::Warning,
+                if leader.is_some() { FindingSeverity::Warning } else { severity },
                 format!("a majority of cell {name} is running, but the active node cannot reach {}", cut_off.join(", ")),
                 "check the network between these nodes (UDP, --peer addresses) and their logs".to_owned(),
             ),
             (None, _) if sites == 0 => {
                 (FindingSeverity::Wrong, lost, format!("restart these nodes with their data, or remove the cell, which has no sites, with \
                     `twinctl cell delete {name}`"))
+            }
+            (None, Some(left)) if away.is_empty() => {
+                (FindingSeverity::Wrong, lost, format!("run `twinctl cell recover {name} --from {left}`"))
             }
             (None, Some(left)) => (
                 FindingSeverity::Wrong,
@@ -87,5 +131,5 @@ pub(super) fn look(
         };
         findings.add(level, "cells", &found, &remedy)?;
     }
-    Ok(())
+    Ok(unserved)
 }

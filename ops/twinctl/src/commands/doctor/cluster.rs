@@ -138,6 +138,11 @@ pub(super) fn look(
         };
         findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
+    for Node { name, .. } in nodes.iter().filter(|node| node.leaving) {
+        let remedy =
+            format!("finish that with `twinctl node delete {name}`, or cancel it with `twinctl node resume {name}`");
+        findings.add(FindingSeverity::Warning, "cluster", &format!("node {name} is leaving"), &remedy)?;
+    }
     if losses_survived > 0 && has_unnoticed_hang {
         let found = "fault tolerance is unknown: a node is not responding, but the active node has not marked it as offline yet";
         findings.add(FindingSeverity::Warning, "cluster", found, "run doctor again in a few seconds")?;

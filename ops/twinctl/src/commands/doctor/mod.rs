@@ -95,13 +95,13 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
-        cells::look(&mut findings, &speaker, &known)?;
+        let unserved = cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;
         backup::look(&mut findings, &speaker)?;
         people::look(&mut findings, &speaker)?;
         runners::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
-        sites::look(&mut findings, &speaker)?;
+        sites::look(&mut findings, &speaker, unserved)?;
     } else {
         // One of the others may lead and commit nothing, which only that node can tell.
         survey::look_at_others(&mut findings, client, given.bases(), survey::known_by_copy(client), &mut elections)?;

@@ -8,8 +8,12 @@ use crate::commands::release::HELD_QUERY;
 use crate::commands::site_health::{self, SiteHealth};
 use crate::failure::CommandError;
 
-/// Adds a warning for each kind of problem, with the first site that has it. Says nothing if the node gives no verdict.
-pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
+/// Adds a warning for each kind of problem, with the first site that has it. `unserved` sites are in cells without a leader.
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client, unserved: usize) -> Result<(), CommandError> {
+    if unserved > 0 {
+        let found = format!("{unserved} site(s) are not served, since their cell has no leader");
+        findings.add(FindingSeverity::Warning, "sites", &found, "see the findings about cells")?;
+    }
     let Some(sites) = site_health::read(client, None) else { return Ok(()) };
     let mut by_kind = BTreeMap::new();
     for site in &sites {
@@ -36,7 +40,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
             "the devices are still being counted",
             "run `twinctl doctor` again shortly",
         )
-    } else if by_kind.is_empty() {
+    } else if by_kind.is_empty() && unserved == 0 {
         findings.fine("sites", &format!("no problems in {} site(s)", sites.len()))
     } else {
         Ok(())

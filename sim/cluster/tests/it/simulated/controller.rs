@@ -9,7 +9,7 @@ use twin_sim_kernel::now;
 use twin_workloads::json::{items, number};
 use twin_workloads::ledger::{Deadline, note, report, set_deadline};
 
-fn cells(world: &World) -> Vec<Value> {
+pub(super) fn cells(world: &World) -> Vec<Value> {
     items(&world.office.get("cells")["cells"]).to_vec()
 }
 
@@ -26,7 +26,7 @@ fn events(name: &str) -> u64 {
 }
 
 #[track_caller]
-fn within(world: &World, seconds: u64, what: &str, holds: impl Fn() -> bool) {
+pub(super) fn within(world: &World, seconds: u64, what: &str, holds: impl Fn() -> bool) {
     let begun = now();
     while !holds() {
         set_deadline(Deadline::At(now() + Duration::from_secs(60)));

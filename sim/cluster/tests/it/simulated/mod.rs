@@ -1,5 +1,6 @@
 mod chillers;
 mod controller;
+mod leaving;
 mod planted;
 mod program;
 mod quiet_chain;

@@ -43,7 +43,8 @@ impl Membership {
         self.lags.look(cell.cell, raft, self.clock.monotonic());
         let wanted = cell.wanted_voters();
         let nodes = self.directory.node_table().nodes()?.into_iter().filter(|(_, row)| wanted.contains(&row.replica));
-        let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
+        let nodes: Vec<(NodeId, NodeRow)> =
+            nodes.map(|(id, row)| (id, NodeRow { replaces: None, is_leaving: false, ..row })).collect();
         let metrics = raft.metrics().borrow_watched().clone();
         let members = cell_members(&metrics);
         if let Some(peers) = &self.own.peers {

@@ -1,0 +1,61 @@
+//! Removes nodes, for `twinctl node delete` and `twinctl cluster prepare`.
+
+use serde_json::json;
+use twin_api::cluster::NodeLeaving;
+use twin_client::{ApiPath, Method, Request};
+
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::limits::{LEAVING_FAILURES_MAX, PREPARE_INTERVAL};
+use crate::table::printable;
+
+/// Lets a node hand over its cells, and waits until it is removed. Returns `false`, with nothing changed, if a node's
+/// release cannot do that.
+pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<bool, CommandError> {
+    let path = || ApiPath::new("nodes").segment(name)?.segment("leave");
+    let mut shown = String::new();
+    let mut failures = 0;
+    loop {
+        match client.ask(Request::new(Method::POST, path()?).json(json!({ "leaveTwo": leave_two }))) {
+            Ok(response) if response.status == 204 => return Ok(true),
+            Ok(response) => {
+                let NodeLeaving { waits_for } = response.read()?;
+                if shown.is_empty() {
+                    eprintln!(
+                        "node {name}: leaving. If you interrupt this, repeat it, or cancel with `twinctl node resume {name}`"
+                    );
+                }
+                if waits_for != shown {
+                    eprintln!("waiting: {}", printable(&waits_for));
+                }
+                (shown, failures) = (waits_for, 0);
+            }
+            Err(CommandError::Refused(problem)) if problem.status < 500 => {
+                return match problem.code.as_deref() {
+                    Some("node-not-found") if !shown.is_empty() => Ok(true),
+                    Some("route-not-found" | "nodes-too-old") if shown.is_empty() => Ok(false),
+                    _ => Err(CommandError::Refused(problem)),
+                };
+            }
+            // Leaders change while a node leaves, and the node that was asked may be one that leaves.
+            Err(error)
+                if failures < LEAVING_FAILURES_MAX
+                    && (!shown.is_empty() || matches!(error, CommandError::Refused(_))) =>
+            {
+                failures += 1;
+            }
+            Err(error) => return Err(error),
+        }
+        std::thread::sleep(PREPARE_INTERVAL);
+    }
+}
+
+/// Cancels a node's removal, if there is one. Only warns of a failure, since a drain can also end while no node leads.
+pub(super) fn cancel(client: &Client, name: &str) -> Result<(), CommandError> {
+    match client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(name)?.segment("leave")?)) {
+        Ok(_) => {}
+        Err(CommandError::Refused(problem)) if problem.status == 404 => {}
+        Err(error) => eprintln!("twinctl: if node {name} is leaving, that was not cancelled: {error}"),
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Nodes leave the cluster, or are lost with a majority of a cell.
+
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_sim_cluster::{Plan, World, scenario};
+use twin_workloads::json::{items, text};
+use twin_workloads::ledger::retry;
+
+use super::controller::{cells, within};
+
+fn node_names(world: &World) -> Vec<String> {
+    items(&world.office.get("nodes")["nodes"]).iter().map(|node| text(&node["name"]).to_owned()).collect()
+}
+
+fn await_standbys(world: &World, count: usize) {
+    let has_caught_up = |node: &&Value| node["lagMs"].is_u64() && node["needed"] == false;
+    within(world, 60, "all nodes have caught up", || {
+        items(&world.office.get("nodes")["nodes"]).iter().filter(has_caught_up).count() == count
+    });
+}
+
+/// Adds n4 to n6, and a cell on them that stores a label.
+fn add_three_nodes_and_their_cell(world: &World) {
+    for name in ["n4", "n5", "n6"] {
+        world.add_node(name).excuse_failures(true);
+    }
+    await_standbys(world, 6);
+
+    world.office.attempt("POST", "cells", json!({"name": "low", "near": "n1"})).unwrap();
+    world.office.attempt("POST", "cells", json!({"name": "high", "near": "n4"})).unwrap();
+    assert_eq!(cells(world)[2]["nodes"], json!(["n4", "n5", "n6"]));
+    world.office.put("sites/shop", json!({"place": {"cell": "high"}}));
+    world.office.put("twins/label", json!({"site": "shop", "desired": {"price": 1}}));
+    await_standbys(world, 6);
+}
+
+#[twin_sim_kernel::test]
+fn three_of_six_nodes_leave_at_once_and_no_cell_ever_lacks_a_replica() {
+    scenario(Plan::default(), |world| {
+        add_three_nodes_and_their_cell(world);
+        retry("preferring n5", || world.office.attempt("POST", "nodes/n5/prefer", Value::Null));
+
+        scope(|scope| {
+            let removals = ["n4", "n5", "n6"].map(|name| scope.spawn(move || world.twinctl(&["node", "delete", name])));
+            within(world, 120, "the nodes have left", || {
+                assert!(cells(world).iter().all(|cell| items(&cell["nodes"]).len() >= 3), "{:?}", cells(world));
+                removals.iter().all(|removal| removal.is_finished())
+            });
+            assert!(removals.into_iter().all(|removal| removal.join().unwrap()));
+        });
+
+        assert_eq!(node_names(world), ["n1", "n2", "n3"]);
+        assert_eq!(world.office.get("nodes")["lossesSurvived"], 1);
+        assert_eq!(world.office.get("twins/label/desired/price"), 1);
+        world.machines()[3..6].iter().for_each(|node| world.remove_node(node));
+    });
+}
+
+#[twin_sim_kernel::test]
+fn of_two_immediate_removals_from_one_cell_only_one_succeeds() {
+    scenario(Plan::default(), |world| {
+        add_three_nodes_and_their_cell(world);
+
+        let remove = |name| world.office.attempt("DELETE", &format!("nodes/{name}"), Value::Null);
+        let results =
+            scope(|scope| ["n5", "n6"].map(|name| scope.spawn(move || remove(name))).map(|one| one.join().unwrap()));
+        let refused = results.iter().filter(|result| result.as_ref().is_err_and(|error| error.is("node-needed")));
+        assert_eq!(refused.count(), 1, "{results:?}");
+
+        world.office.put("twins/label/desired/price", json!(2));
+        world.machines()[3..6].iter().for_each(|node| world.remove_node(node));
+    });
+}
+
+#[twin_sim_kernel::test]
+fn going_below_three_nodes_names_the_cells_to_delete_and_a_removal_can_be_cancelled() {
+    scenario(Plan { nodes: 3, ..Plan::default() }, |world| {
+        let leave = |body: Value| world.office.attempt("POST", "nodes/n4/leave", body);
+        let added = world.add_node("n4");
+        await_standbys(world, 4);
+        world.office.attempt("POST", "cells", json!({"name": "east", "near": "n4"})).unwrap();
+
+        world.machines()[2].kill();
+        within(world, 30, "n3 is offline", || {
+            world.office.attempt("GET", "nodes", Value::Null).is_ok_and(|listed| listed["nodes"][2]["state"] == "away")
+        });
+        assert!(leave(json!({})).is_err_and(|error| error.to_string().contains("restore, replace or delete n3")));
+        world.machines()[2].restart();
+        await_standbys(world, 4);
+
+        assert!(text(&leave(json!({})).unwrap()["waitsFor"]).contains("east"));
+        assert_eq!(world.office.get("nodes")["nodes"][3]["leaving"], true);
+        let refusal = world.office.attempt("POST", "nodes/n2/leave", json!({"leaveTwo": true})).unwrap_err();
+        assert!(refusal.to_string().contains("nodes to use: east."), "{refusal}");
+        assert!(world.office.attempt("POST", "cells", json!({"name": "west"})).is_err());
+
+        assert!(world.twinctl(&["node", "resume", "n4"]));
+        sleep(Duration::from_secs(10));
+        assert_eq!(world.office.get("nodes")["nodes"][3]["leaving"], false);
+
+        assert!(world.twinctl(&["cell", "delete", "east"]));
+        world.remove_node(added);
+        assert!(!world.twinctl(&["node", "delete", "n3"]));
+        assert_eq!(node_names(world), ["n1", "n2", "n3"]);
+    });
+}
+
+#[twin_sim_kernel::test]
+fn a_cell_that_has_lost_two_nodes_is_recovered_before_they_are_replaced() {
+    scenario(Plan::default(), |world| {
+        add_three_nodes_and_their_cell(world);
+        let added = world.machines()[3..6].to_vec();
+        added[1..].iter().for_each(|node| node.cut_power());
+
+        within(world, 60, "the cell is down", || cells(world)[2]["leaderlessSeconds"].as_u64() >= Some(30));
+        assert_eq!(cells(world)[2]["replicas"], json!({"n4": "voter", "n5": "unreachable", "n6": "unreachable"}));
+        let invite = || world.office.attempt("POST", "nodes:invite", json!({"replace": "n5"}));
+        assert!(invite().is_err_and(|error| error.to_string().contains("`twinctl cell recover high --from n4`")));
+        assert!(!world.twinctl(&["node", "delete", "n5"]));
+
+        assert!(world.twinctl(&["cell", "recover", "high", "--from", "n4"]));
+        assert_eq!(world.office.get("twins/label/desired/price"), 1);
+        invite().unwrap();
+        added.iter().rev().for_each(|node| world.remove_node(node));
+    });
+}
+
+#[twin_sim_kernel::test]
+fn the_controller_deletes_its_own_empty_cell_that_has_no_leader() {
+    let zone_of = |name: &str| (name > "n3").then_some("east");
+    scenario(Plan { controller_speedup: 10, zone_of, ..Plan::default() }, |world| {
+        let added = ["n4", "n5", "n6"].map(|name| world.add_node(name));
+        await_standbys(world, 6);
+        for name in ["auto-1", "auto-2", "mine"] {
+            world.office.attempt("POST", "cells", json!({"name": name, "within": "east"})).unwrap();
+        }
+        world.office.put("sites/shop", json!({"place": {"cell": "auto-2"}}));
+
+        added[1..].iter().for_each(|node| node.cut_power());
+        within(world, 60, "a cell is deleted", || cells(world).len() < 4);
+        sleep(Duration::from_secs(20));
+        assert_eq!(
+            cells(world).iter().map(|cell| text(&cell["name"])).collect::<Vec<_>>(),
+            ["first", "auto-2", "mine"]
+        );
+        added[1..].iter().for_each(|node| node.restart());
+    });
+}
