@@ -33,6 +33,8 @@ pub use writer::BackupWriter;
 
 /// Media type of the stream.
 pub const MEDIA_TYPE: &str = "application/vnd.twinmesh.backup";
+/// The header of a request for a backup whose client will confirm that it has stored the backup.
+pub const CONFIRMS_HEADER: &str = "Twinmesh-Confirms";
 
 /// File name extension of a backup.
 pub const FILE_EXTENSION: &str = "twinbackup";

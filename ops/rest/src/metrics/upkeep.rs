@@ -24,7 +24,8 @@ pub(super) fn write(out: &mut MetricWriter<'_>, sources: &MetricSources) -> fmt:
         ConstGauge::new(seconds).encode(family.encode_family(&[("certificate", certificate)])?)?;
     }
 
-    let help = "Unix time at which this node last sent a complete backup; 0 if it has sent none since it started";
+    let help =
+        "Unix time at which this node last counted a backup as complete; 0 if it has counted none since it started";
     let seconds = u64::try_from(sources.last_backup_ms.load(Ordering::Relaxed) / 1000).unwrap_or(0);
     out.gauge("twinmesh_last_backup_timestamp_seconds", help, seconds)
 }

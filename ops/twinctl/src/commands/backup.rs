@@ -9,7 +9,9 @@ use std::sync::{Arc, OnceLock};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
-use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, FILE_EXTENSION, MEDIA_TYPE};
+use twin_backup::{
+    BackupFrame, BackupManifest, BackupReadError, BackupReader, CONFIRMS_HEADER, FILE_EXTENSION, MEDIA_TYPE,
+};
 use twin_client::{ApiPath, Method, Request};
 use twin_small_file::open_regular;
 
@@ -23,13 +25,14 @@ use crate::store::{BackupLocation, ObjectDownload, ObjectUpload, ObjectUploadPla
 /// Carries out `twinctl backup`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) -> Result<(), CommandError> {
     let path = ApiPath::new("backup").query("keys", if command.without_keys { "false" } else { "true" });
+    let request = Request::new(Method::POST, path).header(CONFIRMS_HEADER, "true");
     // The backup may need a content that is deleted while it runs.
     let contents = if command.keep.is_some() { content_backup::list(client)? } else { Vec::new() };
     // Before the node is asked: where nothing can be kept it need not begin.
     let taken = match &command.target {
         BackupLocation::Directory(directory) => {
             let mut file = PartialBackupFile::create(directory)?;
-            let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
+            let (url, body) = client.open_stream(request, MEDIA_TYPE)?;
             let taken = receive(body, &mut file, |_| (), "backing up").map_err(|error| broken(error, &url))?;
             let kept = file.keep(&name_of(&taken.manifest))?;
             tell(output, &kept.to_string_lossy(), &taken)?;
@@ -38,7 +41,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
         BackupLocation::Store(location) => {
             let plan = Arc::new(OnceLock::new());
             let mut upload = ObjectUpload::new(location.open()?, Arc::clone(&plan))?;
-            let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
+            let (url, body) = client.open_stream(request, MEDIA_TYPE)?;
             // The head of the stream says how it is called and how long it may be, long before the first part is full.
             let named = |manifest: &BackupManifest| {
                 drop(plan.set(ObjectUploadPlan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));
@@ -50,7 +53,18 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
     };
     let name = name_of(&taken.manifest);
     content_backup::back_up(client, command, &name, &contents, &taken.manifest)?;
+    confirm(client, &taken.manifest);
     command.keep.map_or(Ok(()), |keep| backup_retention::prune(&command.target, (&name, &taken.manifest), keep))
+}
+
+/// Tells the cluster that a backup is stored. An earlier release has no such route, and counts the end of the stream.
+fn confirm(client: &Client, manifest: &BackupManifest) {
+    let body = json!({ "lastBackupAt": manifest.created_at });
+    match client.ask(Request::new(Method::PUT, ApiPath::new("backup")).json(body)) {
+        Ok(_) => {}
+        Err(CommandError::Refused(problem)) if matches!(problem.status, 404 | 405) => {}
+        Err(error) => eprintln!("twinctl: the backup is stored, but the cluster may not count it: {error}"),
+    }
 }
 
 /// Carries out `twinctl backup-fetch`.

@@ -11,7 +11,7 @@ record! {
     /// The cluster's latest backup and its restores.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct BackupHistory {
-        /// The start time of the latest backup that a node has sent completely.
+        /// The start time of the latest backup that a client has confirmed, or else received completely.
         pub last_backup_at: Option<WallTime>,
         /// The latest restores, oldest first.
         pub restores: Vec<Restore>,

@@ -94,21 +94,25 @@ impl BackupAssembler {
         self.write(&end)
     }
 
-    /// Sends the backup's end mark, or the error that ended the backup early.
-    pub(super) fn close(mut self, result: Result<(), BackupAbort>) {
+    /// Sends the backup's end mark, or the error that ended the backup early. Returns whether a complete backup was sent.
+    pub(super) fn close(mut self, result: Result<(), BackupAbort>) -> bool {
+        let is_complete = result.is_ok();
         match result {
             Ok(()) => {
                 self.unsent.extend(self.writer.end());
                 tracing::info!("backup of all cells (Raft groups) completed");
             }
-            Err(BackupAbort::ClientLeft) => return tracing::warn!("backup aborted: the client disconnected"),
+            Err(BackupAbort::ClientLeft) => {
+                tracing::warn!("backup aborted: the client disconnected");
+                return false;
+            }
             Err(BackupAbort::Failed(why)) => {
                 self.unsent.extend(self.writer.failed(&why));
                 tracing::error!(%why, "backup failed");
             }
         }
         // A failure means that the client has disconnected.
-        let _ = self.to_client.blocking_send(self.unsent.into());
+        self.to_client.blocking_send(self.unsent.into()).is_ok() && is_complete
     }
 
     fn merge_rows(&mut self, cell: CellId, rows: Bytes) -> Result<(), BackupAbort> {

@@ -23,6 +23,7 @@ use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_POLL_INTERVAL, B
 use crate::request::problem::HttpProblem;
 use crate::route::API;
 use crate::routes::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
+use crate::routes::cluster::last_backup::when_sent;
 use crate::routing::forward::{CellAnswer, CellRequest, PART_HEADER, ask_cell};
 
 /// Starts a backup of all cells, and streams it as the response. With `keys`, it includes secrets.
@@ -34,6 +35,7 @@ pub(crate) async fn back_up_all_cells(
     let registry = rest.cluster.registry()?;
     let first_cell = rest.cluster.cell()?.clone();
     let term = first_cell.led_term();
+    let sent = when_sent(request, rest);
     let sites_held = registry.hold_sites().await?;
     let placement = sites_held.placement();
     // This backup is never read; holding it prevents a second backup from starting.
@@ -73,7 +75,7 @@ pub(crate) async fn back_up_all_cells(
         // mark.
         drop((exclusive, sites_held));
         if let Some(assembler) = Arc::into_inner(coordinator.assembler) {
-            coordinator.rest.runtime.spawn_blocking(move || assembler.into_inner().close(result));
+            coordinator.rest.runtime.spawn_blocking(move || assembler.into_inner().close(result).then(sent));
         }
     });
     Ok(streamed(request, chunks))

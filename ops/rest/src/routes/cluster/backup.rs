@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::AtomicI64;
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Bytes, Data, Payload};
@@ -21,12 +21,12 @@ use twin_core::time_text::rfc3339;
 use twin_storage::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, StateKey, read_rows, write_rows};
 use twin_transports::auth::hex;
 
+use super::last_backup::{LastBackup, confirm, history, when_sent};
 use crate::RestState;
 use crate::all_cells::{OpenParts, PartRequest, back_up_all_cells};
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_RETRY_AFTER};
 use crate::request::body::bodiless;
-use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
@@ -39,6 +39,17 @@ routes! {
         openapi(
             tag = "nodes", operation_id = "getLastBackup", summary = "Says when the cluster was last backed up",
             responses((status = 200, description = "The time", body = LastBackup)),
+        )
+    }
+
+    PUT "/backup" => confirm {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("confirming a backup (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "confirmBackup", summary = "Confirms that a backup is stored",
+            description = "A backup that was requested with the header `Twinmesh-Confirms` counts only from then on. Any other counts at the end of its stream.",
+            request_body(content = LastBackup, content_type = "application/json"),
+            responses((status = 204, description = "The backup counts")),
         )
     }
 
@@ -76,23 +87,8 @@ pub(crate) struct BackupContext {
     pub(crate) random: Arc<dyn SecureRandom + Send + Sync>,
     /// The open parts that this node's cells contribute to a backup of several cells.
     pub(crate) parts: OpenParts,
-    /// When this node last sent a complete backup, in Unix milliseconds; 0 if never.
+    /// When this node last counted a backup, in Unix milliseconds; 0 if never.
     pub(crate) last_backup_ms: Arc<AtomicI64>,
-}
-
-/// The latest backup that a node has sent completely, or from which the cluster was restored.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-struct LastBackup {
-    /// When the backup began; null if no backup is known.
-    last_backup_at: Option<String>,
-}
-
-async fn history(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    rest.cluster.cell()?.committed_before().await?;
-    let last_backup_at = rest.cluster.registry()?.backup_history()?.last_backup_at.map(rfc3339);
-    json(StatusCode::OK, &LastBackup { last_backup_at })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -163,19 +159,13 @@ pub(crate) async fn respond(
     let is_part = PartRequest::of(request).is_some();
     let filter =
         if is_part { None } else { Some(BackupRowFilter::new(rest, rest.cluster.registry()?.lineage(), keys)?) };
-    let begun_at = rest.clock.wall();
+    let sent = when_sent(request, rest);
     let begun = rest.runtime.spawn_blocking(move || {
         let (writer, head) = begin(&data, estimate, (keys, files))?;
         data.runtime.clone().spawn_blocking(move || {
             if let Some(sent_bytes) = run(next, writer, filter, head, &to_client, &data.closing).filter(|_| !is_part) {
-                data.backups.last_backup_ms.store(data.clock.wall().get(), Ordering::Relaxed);
                 tracing::info!(sent_bytes, "backup completed");
-                data.runtime.clone().spawn(async move {
-                    let Ok(registry) = data.cluster.registry() else { return };
-                    if let Err(refusal) = registry.note_backup(begun_at).await {
-                        tracing::warn!(%refusal, "failed to commit the time of the backup");
-                    }
-                });
+                sent();
             }
         });
         Ok::<_, HttpProblem>(())

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod cells;
 pub(crate) mod certificates;
+pub(crate) mod last_backup;
 pub(crate) mod nodes;
 pub(crate) mod round_trips;
 

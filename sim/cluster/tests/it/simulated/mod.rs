@@ -1,4 +1,5 @@
 mod chillers;
+mod backups;
 mod controller;
 mod leaving;
 mod planted;

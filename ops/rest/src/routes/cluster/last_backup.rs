@@ -1,0 +1,74 @@
+//! `GET` and `PUT /api/v1/backup`: the time of the latest backup.
+//!
+//! A backup counts once its client has confirmed that it is stored. If the client cannot confirm, the end of the stream
+//! counts.
+
+use std::sync::atomic::Ordering;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_backup::CONFIRMS_HEADER;
+use twin_core::numbers::WallTime;
+use twin_core::time_text::{parse_zoned_time, rfc3339};
+use twin_core::value::Value;
+
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+
+/// The latest backup that counts, or from which the cluster was restored.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct LastBackup {
+    /// When the backup began; null if no backup is known.
+    #[schema(format = DateTime)]
+    last_backup_at: Option<String>,
+}
+
+pub(super) async fn history(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    rest.cluster.cell()?.committed_before().await?;
+    let last_backup_at = rest.cluster.registry()?.backup_history()?.last_backup_at.map(rfc3339);
+    json(StatusCode::OK, &LastBackup { last_backup_at })
+}
+
+pub(super) async fn confirm(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["lastBackupAt"], "a confirmation")?;
+    let begun_at = given.get("lastBackupAt").and_then(Value::as_str).and_then(parse_zoned_time).ok_or_else(|| {
+        HttpProblem::rule("not-a-time", "/lastBackupAt", "lastBackupAt must be the backup's start, in RFC 3339")
+    })?;
+
+    // Another node's clock may be ahead, and a time in the future would hide that backups have stopped.
+    note(&rest, begun_at.min(rest.clock.wall())).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Returns what to call once a backup that begins now has been sent completely.
+pub(crate) fn when_sent(request: &HttpRequest, rest: &Data<RestState>) -> impl FnOnce() + Send + use<> {
+    let will_confirm = request.headers().contains_key(CONFIRMS_HEADER);
+    let (rest, begun_at) = (rest.clone(), rest.clock.wall());
+
+    move || {
+        if !will_confirm {
+            rest.runtime.clone().spawn(async move {
+                if let Err(problem) = note(&rest, begun_at).await {
+                    tracing::warn!(%problem, "failed to commit the time of the backup");
+                }
+            });
+        }
+    }
+}
+
+async fn note(rest: &RestState, begun_at: WallTime) -> Result<(), HttpProblem> {
+    rest.backups.last_backup_ms.store(rest.clock.wall().get(), Ordering::Relaxed);
+    Ok(rest.cluster.registry()?.note_backup(begun_at).await?)
+}
