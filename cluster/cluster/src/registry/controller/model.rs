@@ -30,6 +30,8 @@ pub(super) struct NodeModel {
     pub(super) name: String,
     pub(super) zone: String,
     pub(super) fitness: Fitness,
+    /// Why the node is [`Fitness::Settling`], unless the cause is its disk.
+    pub(super) settling: Option<String>,
 }
 
 /// A cell as its leader sees it.

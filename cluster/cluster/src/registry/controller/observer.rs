@@ -112,16 +112,17 @@ impl Observer {
                 presence.plan_outage(now);
             }
             let age = self.offline.observe(row.replica, view.state == NodeState::Away, now);
+            let settling = presence.settling(now);
             let fitness = match view.state {
                 _ if row.is_leaving => Fitness::Leaving,
                 NodeState::Away if age >= if is_drained { DRAIN_LIFE } else { VOTE_MOVES_AFTER } => Fitness::Lost,
                 NodeState::Away => Fitness::Offline,
                 NodeState::Joining => Fitness::Unfit,
                 _ if is_drained || view.disk.is_some_and(|disk| disk != DiskView::Well) => Fitness::Unfit,
-                _ if presence.is_settled(now) && !node.membership.has_slow_disk(row.replica) => Fitness::Ready,
+                _ if settling.is_none() && !node.membership.has_slow_disk(row.replica) => Fitness::Ready,
                 _ => Fitness::Settling,
             };
-            NodeModel { replica: row.replica, name: row.name, zone: row.zone, fitness }
+            NodeModel { replica: row.replica, name: row.name, zone: row.zone, fitness, settling }
         });
         Ok(nodes.collect())
     }

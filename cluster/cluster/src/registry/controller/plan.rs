@@ -59,7 +59,7 @@ fn reason_to_wait(cluster: &ClusterModel, node: &NodeModel) -> Option<String> {
     let has_spare = cluster.nodes.len() > VOTERS_MAX;
     let why = match node.fitness {
         Fitness::Ready => return None,
-        Fitness::Settling => "has only recently started, or has a slow disk",
+        Fitness::Settling => node.settling.as_deref().unwrap_or("has a slow disk"),
         Fitness::Unfit => "is drained, catching up or unable to write",
         Fitness::Leaving => &format!("is leaving; `twinctl node delete {name}` finishes that"),
         Fitness::Offline if has_spare && has_replicas && cluster.moves_replicas => {

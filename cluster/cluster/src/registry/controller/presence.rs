@@ -33,10 +33,17 @@ impl Presence {
         self.planned_at = Some(now);
     }
 
-    pub(super) fn is_settled(&self, now: Duration) -> bool {
-        let wait = if self.has_failed { SETTLE_AFTER_FAILURE } else { SETTLE_TIME };
-        self.up_since.is_some_and(|since| now >= since + wait)
-            && self.planned_at.is_none_or(|at| now >= at + SETTLE_TIME)
+    /// Why the node gets no work yet, and for how much longer. `None`: it has settled.
+    pub(super) fn settling(&self, now: Duration) -> Option<String> {
+        let (cause, wait) = if self.has_failed {
+            ("was silent or could not write, without notice", SETTLE_AFTER_FAILURE)
+        } else {
+            ("has recently started or resumed", SETTLE_TIME)
+        };
+
+        let until = (self.up_since.unwrap_or(now) + wait).max(self.planned_at.map_or(now, |at| at + SETTLE_TIME));
+        let minutes = until.saturating_sub(now).as_millis().div_ceil(60_000);
+        (now < until).then(|| format!("{cause}, and gets work again within {minutes} min"))
     }
 }
 

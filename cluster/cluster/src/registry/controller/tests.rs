@@ -19,6 +19,7 @@ fn cluster(zones: &[&str], cells: &[[u64; 3]]) -> ClusterModel {
         name: format!("n{replica}"),
         zone: (*zone).to_owned(),
         fitness: Fitness::Ready,
+        settling: None,
     };
     let mut cluster = ClusterModel {
         nodes: zones.iter().zip(1..).map(node).collect(),
@@ -227,13 +228,16 @@ fn site_rebalancing_starts_above_25_and_stops_at_10_percent_imbalance_and_respec
 #[test]
 fn node_counts_as_stable_one_minute_after_a_planned_restart_and_ten_after_a_failure() {
     let at = Duration::from_secs;
-    for (planned_at, wait) in [(995, 60), (100, 600)] {
+    for (planned_at, wait, cause) in [(995, 60, "has recently started"), (100, 600, "was silent")] {
         let mut presence = Presence::default();
         presence.observe(true, at(0));
         presence.plan_outage(at(planned_at));
         presence.observe(false, at(1000));
         presence.observe(true, at(2000));
-        assert!(!presence.is_settled(at(1999 + wait)) && presence.is_settled(at(2000 + wait)));
+
+        let reason = presence.settling(at(2000)).unwrap();
+        assert!(reason.starts_with(cause) && reason.ends_with(&format!("within {} min", wait / 60)), "{reason}");
+        assert!(presence.settling(at(1999 + wait)).is_some() && presence.settling(at(2000 + wait)).is_none());
     }
 }
 

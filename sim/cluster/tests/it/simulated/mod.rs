@@ -1,5 +1,5 @@
-mod chillers;
 mod backups;
+mod chillers;
 mod controller;
 mod leaving;
 mod planted;
