@@ -2,6 +2,8 @@
 //!
 //! **Invariant:** valid JSON keeps its meaning, apart from a string that holds a whole message. No repair changes a number.
 
+use std::fmt::Write as _;
+
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -87,7 +89,7 @@ fn copy_string(text: &str, quote: char, json: &mut String) -> usize {
             }
             '"' if !is_escaped => json.push_str("\\\""),
             '\'' if is_escaped => json.replace_range(json.len() - 1.., "'"),
-            ..' ' => json.push_str(&format!("\\u{:04x}", u32::from(c))),
+            ..' ' => _ = write!(json, "\\u{:04x}", u32::from(c)),
             // An unknown escape, as in a Windows path, is a backslash.
             _ if is_escaped && !"\"\\/bfnrtu".contains(c) => json.extend(['\\', c]),
             _ => json.push(c),

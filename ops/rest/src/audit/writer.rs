@@ -45,7 +45,7 @@ pub enum AuditError {
 type AuditWriteReply = oneshot::Sender<Result<u64, AuditError>>;
 
 enum AuditWriterCommand {
-    Write(Record, Option<AuditWriteReply>),
+    Write(Box<Record>, Option<AuditWriteReply>),
     Stop,
 }
 
@@ -110,7 +110,7 @@ impl AuditLog {
     /// Writes a line, and returns its number. A line of [`Kind::Changes`] has been synced to disk by then.
     pub async fn write(&self, record: Record) -> Result<u64, AuditError> {
         let (sender, receiver) = oneshot::channel();
-        self.0.jobs.try_send(AuditWriterCommand::Write(record, Some(sender))).map_err(|_| self.lost())?;
+        self.0.jobs.try_send(AuditWriterCommand::Write(record.into(), Some(sender))).map_err(|_| self.lost())?;
         match tokio::time::timeout(AUDIT_TIMEOUT, receiver).await {
             Ok(Ok(written)) => written,
             Ok(Err(_)) => Err(AuditError::Closed),
@@ -121,7 +121,7 @@ impl AuditLog {
 
     /// Queues a line without waiting. If the queue is full, the line is counted as lost.
     pub fn note(&self, record: Record) {
-        if self.0.jobs.try_send(AuditWriterCommand::Write(record, None)).is_err() {
+        if self.0.jobs.try_send(AuditWriterCommand::Write(record.into(), None)).is_err() {
             self.lost();
         }
     }
@@ -188,7 +188,7 @@ impl AuditWriter {
                     AuditWriterCommand::Stop => stop = true,
                     AuditWriterCommand::Write(record, written) => {
                         let kind = record.kind;
-                        let outcome = self.append(record);
+                        let outcome = self.append(*record);
                         appended.push((kind, outcome, written));
                     }
                 }

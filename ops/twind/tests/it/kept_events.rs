@@ -101,7 +101,7 @@ fn acked_events_are_replayed_to_reconnecting_observers_after_kill() {
         let mut door = Client::signed_in(node, "door-1", &keys[1], true);
         for number in numbers {
             let (client, device) = if number % 2 == 0 { (&mut door, "door-1") } else { (&mut lamp, "lamp-7") };
-            client.publish(&format!("twins/{device}/events/tick"), &number.to_string());
+            client.publish(&format!("twins/{device}/events/tick"), number.to_string());
         }
     };
     publish_ticks(&node, 1..=6);

@@ -208,7 +208,7 @@ fn node_starts_traces_for_batches_and_mqtt_reports() {
     let node =
         crate::mqtt::Node::start_with(&dir.path().join("data"), &["--otlp-endpoint", &url, "--trace-ratio", "1"]);
     let mut device = Client::signed_in(&node, "lamp", &node.register("lamp"), true);
-    device.publish("twins/lamp/reported", &json!({ "t": SECRET }).to_string());
+    device.publish("twins/lamp/reported", json!({ "t": SECRET }).to_string());
     device.subscribe("twins/lamp/desired");
     device.receive_publish();
     assert_eq!(traced(&node.twind, 1, "PATCH", "twins/lamp", json!({"desired": {"on": true}})), 200);

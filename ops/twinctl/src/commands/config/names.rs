@@ -66,7 +66,9 @@ impl Names {
                 let name = word.replace("properties.reported.", "offset.");
                 compared =
                     ["tags.", "site.tags.", "offset."].iter().any(|start| name.starts_with(start)).then_some(name);
-                compared.iter().for_each(|name| _ = self.read.entry(name.clone()).or_default());
+                if let Some(name) = &compared {
+                    self.read.entry(name.clone()).or_default();
+                }
             }
         }
     }
@@ -74,7 +76,7 @@ impl Names {
     fn add_template(&mut self, body: &Value) {
         for section in ["tags", "desired"] {
             each_leaf(section, &body[section], &mut |name, value| {
-                _ = self.given.entry(name.to_owned()).or_insert_with(|| value.clone())
+                self.given.entry(name.to_owned()).or_insert_with(|| value.clone());
             });
         }
 
@@ -153,11 +155,11 @@ impl Names {
         });
 
         each_leaf("", &template.body, &mut |name, _| {
-            let property = match name.split('.').collect::<Vec<_>>()[1..] {
-                ["messages", "reported", property]
-                | ["desired", "modbus", "models", _, property]
-                | ["desired", "mqtt", _, "reported", property] => property,
-                _ => return,
+            let (["messages", "reported", property]
+            | ["desired", "modbus", "models", _, property]
+            | ["desired", "mqtt", _, "reported", property]) = name.split('.').collect::<Vec<_>>()[1..]
+            else {
+                return;
             };
             let warning = self.check_name(&format!("offset.{property}")).map(|why| why.replace("offset.", ""));
             warnings.extend(warning.map(|why| (template.place(&name.replace('.', "/")), why)));

@@ -59,7 +59,7 @@ pub(super) fn read(
     problems: &mut Problems,
 ) -> Result<(), ListProblem> {
     let columns = columns(table, names)?;
-    let dates = table.dates(&Vec::from_iter(table.find(&["opens"])?.into_iter().chain(table.find(&["closed"])?)));
+    let dates = table.dates(&table.find(&["opens"])?.into_iter().chain(table.find(&["closed"])?).collect::<Vec<_>>());
     folder.lists_boxes |= columns.iter().any(|column| column.name == "serial");
     for column in &columns {
         folder.warn(&Place(file.to_owned(), table.line(0)), names.check_name(&column.name));

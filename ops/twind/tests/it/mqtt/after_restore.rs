@@ -30,7 +30,7 @@ fn client(node: &Node, app: &Certificate) -> Client {
 }
 
 fn shadow_request(client: &mut Client, request: &str, body: &Value) -> Value {
-    client.publish(&format!("$aws/things/lamp-7/shadow/{request}"), &body.to_string());
+    client.publish(&format!("$aws/things/lamp-7/shadow/{request}"), body.to_string());
     client.receive_publish().1
 }
 

@@ -353,7 +353,7 @@ fn client_is_notified_of_its_own_no_op_update() {
     let state = json!({ "reported": { "on": true } });
     let mut version = 0;
     for previous in [json!({}), state.clone()] {
-        client.publish(&topic("lamp-8", "update"), &json!({ "state": state }).to_string());
+        client.publish(&topic("lamp-8", "update"), json!({ "state": state }).to_string());
         let (documents, accepted) = (client.receive_publish(), client.receive_publish());
         assert_eq!(
             (documents.0, accepted.0),

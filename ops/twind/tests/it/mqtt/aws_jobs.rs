@@ -28,7 +28,7 @@ fn receive(client: &mut Client) -> (String, Value) {
 }
 
 fn request(client: &mut Client, subtopic: &str, body: &Value) -> (String, Value) {
-    client.publish(&format!("$aws/things/lamp-8/{subtopic}"), &body.to_string());
+    client.publish(&format!("$aws/things/lamp-8/{subtopic}"), body.to_string());
     receive(client)
 }
 

@@ -292,7 +292,7 @@ fn telemetry_of_256_kib_or_with_large_integers_arrives_intact() {
     };
     let topic = "devices/lamp-7/messages/events/$.ct=application%2Fjson";
     let large = json!({ "picture": "x".repeat(256 * 1024 - 14) });
-    lamp.publish(topic, &large.to_string());
+    lamp.publish(topic, large.to_string());
     assert_eq!(body(), large);
     // This integer is beyond the range that a twin stores exactly.
     lamp.publish(topic, r#"{"ns":1766366109123456789}"#);
@@ -311,7 +311,7 @@ fn method_payloads_and_responses_are_limited_to_128_kib() {
             let called = scope.spawn(call);
             let (topic, ..) = lamp.receive_publish();
             let request = topic.split_once("/?$rid=").unwrap().1;
-            lamp.publish(&format!("$iothub/methods/res/200/?$rid={request}"), &payload.to_string());
+            lamp.publish(&format!("$iothub/methods/res/200/?$rid={request}"), payload.to_string());
             called.join().unwrap().1
         })
     };

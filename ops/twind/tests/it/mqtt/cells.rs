@@ -76,7 +76,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     for (at, node) in nodes.iter().enumerate() {
         retry_exchange("a plain device", || {
             let mut lamp = connect_when_served(|| Client::connect(node), ("lamp", "lamp", &key));
-            lamp.publish("twins/lamp/reported", &json!({ "at": at }).to_string());
+            lamp.publish("twins/lamp/reported", json!({ "at": at }).to_string());
             assert_eq!(reported(&nodes[(at + 1) % 3], "lamp"), at);
             assert_eq!(lamp.subscribe("twins/lamp/desired"), 1);
             lamp.receive_publish();
@@ -188,14 +188,13 @@ fn site_move_preserves_device_access_and_lockouts() {
         });
         retry_exchange("a plain device", || {
             let mut lamp = connect_when_served(|| Client::connect(node), ("lamp", "lamp", &key));
-            lamp.publish("twins/lamp/reported", &json!({ "in": cell }).to_string());
+            lamp.publish("twins/lamp/reported", json!({ "in": cell }).to_string());
         });
         assert_eq!(request_until(node, "GET", "twins/lamp/reported/in", &Value::Null, &[200]), cell);
         retry_exchange("a client of AWS's", || {
             let mut client = connect_when_served(|| Client::connect_as(node, &certificate), ("any", "", ""));
             assert_eq!(client.subscribe("$aws/things/thing/shadow/get/accepted"), 1);
-            client
-                .publish("$aws/things/thing/shadow/update", &json!({"state": {"reported": {"in": cell}}}).to_string());
+            client.publish("$aws/things/thing/shadow/update", json!({"state": {"reported": {"in": cell}}}).to_string());
             assert_eq!(request_until(node, "GET", "twins/thing/reported/in", &Value::Null, &[200]), cell);
         });
         request_until(node, "PUT", "twins/stolen", &json!({"site": "store"}), &[200, 201]);

@@ -193,7 +193,7 @@ fn a_plain_client_raises_alarms_as_gateways_do() {
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"critical","payload":{"open":60}}"#);
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"bad"}"#);
-    client.publish("twins/lamp-7/alarms/door", &json!({ "payload": "x".repeat(4096) }).to_string());
+    client.publish("twins/lamp-7/alarms/door", json!({ "payload": "x".repeat(4096) }).to_string());
     node.wait_for_audit("severity must be info");
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"info"}"#);
     let (status, raised) = node.twind.request("GET", "twins/lamp-7/alarms", None);
@@ -212,10 +212,10 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     let topic = "twins/lamp-7/events/log";
     // Subtract the fixed header, the topic with its length, the packet id, and the JSON quotes.
     let room = 272 * 1024 - (4 + 2 + topic.len() + 2 + 2);
-    client.publish(topic, &json!("x".repeat(room)).to_string());
+    client.publish(topic, json!("x".repeat(room)).to_string());
     let event = events.find(|event| event["name"] == "log").unwrap();
     assert_eq!(event["payload"].as_str().map(str::len), Some(room));
-    client.publish(topic, &json!("x".repeat(room + 1)).to_string());
+    client.publish(topic, json!("x".repeat(room + 1)).to_string());
     node.wait_for_audit("exceeds the limit of 278528");
 }
 

@@ -1,6 +1,6 @@
 //! Nodes leave the cluster, or are lost with a majority of a cell.
 
-use std::thread::{scope, sleep};
+use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ fn three_of_six_nodes_leave_at_once_and_no_cell_ever_lacks_a_replica() {
             let removals = ["n4", "n5", "n6"].map(|name| scope.spawn(move || world.twinctl(&["node", "delete", name])));
             within(world, 120, "the nodes have left", || {
                 assert!(cells(world).iter().all(|cell| items(&cell["nodes"]).len() >= 3), "{:?}", cells(world));
-                removals.iter().all(|removal| removal.is_finished())
+                removals.iter().all(ScopedJoinHandle::is_finished)
             });
             assert!(removals.into_iter().all(|removal| removal.join().unwrap()));
         });
