@@ -3,7 +3,7 @@
 export type Scope = 'read' | 'steer' | 'operate';
 export type Token = { name: string; scope: Scope; site?: string; sites?: string; readSites?: string[]; steerSites?: string[]; person?: boolean; consoleOf?: string; expiresAt: string | null };
 
-export type Alarm = { deviceId: string; name: string; severity: string; at: string; payload?: unknown };
+export type Alarm = { deviceId: string; name: string; severity: string; at: string; raisedAt: string; gateway: string; payload?: unknown };
 export type TwinCounts = {
   total: number; unapplied: number; late: number; lateSince: string | null; lateDeviceId: string | null;
   rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null; mqtt?: number; mqttConnected?: number;
