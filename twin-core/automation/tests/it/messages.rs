@@ -369,6 +369,7 @@ fn one_map_reads_the_live_reading_and_the_stored_ones() {
 fn no_stored_or_older_reading_replaces_a_warm_live_one() {
     for (live_at, stored_at) in [(EPOCH_S, EPOCH_S + 60), (EPOCH_S, 1000), (0, EPOCH_S - 240)] {
         let mut fridge = probe(r#", "history": "/history""#);
+        fridge.wait(120);
         let stored = format!(r#""history": [{{"t": 4, "at": {stored_at}}}]"#);
         for _ in 0..2 {
             post(&mut fridge, &format!(r#"{{"t": 15, "at": {live_at}, {stored}}}"#));
