@@ -55,6 +55,7 @@ pub(super) async fn read_control<B: SessionBackend>(
         () = read => {}
     }
     downlink.stats.frames_skipped.add(reader.skipped());
+    downlink.ending.keep_stream_if_over().await;
 }
 
 impl<B: SessionBackend> ServerSession<B> {

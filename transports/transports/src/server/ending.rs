@@ -48,6 +48,16 @@ impl SessionShutdown {
         self.token.cancelled().await;
     }
 
+    /// Never returns if the session is over, so that the calling task keeps its stream open until the link is closed.
+    ///
+    /// A stream that ended earlier could overtake the refusal. The gateway would then see a failed link, and never
+    /// learn that its key was revoked, for example.
+    pub(super) async fn keep_stream_if_over(&self) {
+        if self.is_over() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     pub(super) fn refusal(&self) -> Option<SessionRefusal> {
         self.refusal.lock().clone()
     }

@@ -33,8 +33,8 @@ use crate::refuse::{RefusalCode, SessionRefusal};
 /// streams of the node together queue at most [`VIEWS_WAITING_BYTES_MAX`].
 pub(super) async fn readings<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
-    mut reader: FrameReader<RecvStream>,
-    send: SendStream,
+    reader: &mut FrameReader<RecvStream>,
+    send: &mut SendStream,
 ) {
     let permits = Arc::new(Semaphore::new(READS_IN_FLIGHT_MAX));
     let (answers, answers_out) = mpsc::channel(READS_IN_FLIGHT_MAX);
@@ -198,7 +198,7 @@ impl Drop for QueuedViewBytesGuard {
 }
 
 async fn write_answers(
-    send: SendStream,
+    send: &mut SendStream,
     mut answers: mpsc::Receiver<AnsweredRead>,
     ending: &SessionShutdown,
     stats: &TransportStats,

@@ -161,7 +161,7 @@ async fn accept_streams<B: SessionBackend>(session: Arc<ServerSession<B>>, link:
     loop {
         let accepted = tokio::select! {
             biased;
-            () = session.downlink.ending.over() => return,
+            () = session.downlink.ending.over() => return session.downlink.ending.keep_stream_if_over().await,
             // Remove the tasks of finished streams from the set.
             Some(_) = streams.join_next() => continue,
             accepted = link.accept() => accepted,
@@ -171,11 +171,12 @@ async fn accept_streams<B: SessionBackend>(session: Arc<ServerSession<B>>, link:
     }
 }
 
-async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: SendStream, recv: RecvStream) {
+async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, mut send: SendStream, recv: RecvStream) {
+    let ending = &session.downlink.ending;
     let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let first = tokio::select! {
         biased;
-        () = session.downlink.ending.over() => return,
+        () = ending.over() => Ok(None),
         first = reader.next() => first,
     };
 
@@ -184,15 +185,15 @@ async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: Se
             class: class @ (StreamClass::State | StreamClass::Alarms | StreamClass::Telemetry),
         }))) => {
             reader.set_limit(FRAME_BYTES_MAX);
-            uplink(session, class, reader, send).await;
+            uplink(session.clone(), class, &mut reader, &mut send).await;
         }
         Ok(Some(Frame::Open(Open { class: StreamClass::Readings }))) => {
             reader.set_limit(FRAME_BYTES_MAX);
-            readings(session, reader, send).await;
+            readings(session.clone(), &mut reader, &mut send).await;
         }
         Ok(Some(Frame::Open(Open { class: StreamClass::Relayed }))) if session.carrying.is_some() => {
             if let Some(carrying) = &session.carrying {
-                carrying.take(&session.gateway, reader, send);
+                return carrying.take(&session.gateway, reader, send);
             }
         }
         Ok(Some(other)) => {
@@ -200,11 +201,12 @@ async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: Se
             let message = format!(
                 "a new stream must start with Open(State), Open(Alarms), Open(Telemetry) or Open(Readings), got {kind}"
             );
-            session.downlink.ending.refuse(SessionRefusal::new(RefusalCode::BadFrame, message));
+            ending.refuse(SessionRefusal::new(RefusalCode::BadFrame, message));
         }
         Ok(None) => {}
-        Err(error) => session.downlink.ending.frame_error(&error),
+        Err(error) => ending.frame_error(&error),
     }
+    ending.keep_stream_if_over().await;
 }
 
 /// Passes heartbeats to the backend, until the link has ended and all received heartbeats are read.

@@ -44,8 +44,8 @@ enum UplinkReply {
 pub(super) async fn uplink<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
     class: StreamClass,
-    mut reader: FrameReader<RecvStream>,
-    send: SendStream,
+    reader: &mut FrameReader<RecvStream>,
+    send: &mut SendStream,
 ) {
     let permits = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
     // One extra slot, for a `Credit` frame.
@@ -360,7 +360,7 @@ fn is_for_foreign_device(refusal: &Refusal) -> bool {
 }
 
 async fn write_acks(
-    send: SendStream,
+    send: &mut SendStream,
     mut acks: mpsc::Receiver<UplinkReply>,
     ending: &SessionShutdown,
     stats: &TransportStats,

@@ -275,6 +275,26 @@ async fn the_backend_can_end_a_session_with_a_code() {
     server.refused_once(RefusalCode::Revoked).await;
 }
 
+#[twin_sim_kernel::test]
+async fn no_stream_ends_before_the_refusal_has_arrived() {
+    let server = TestServer::start();
+    let credentials = server.gateway("store-1", "gw-1");
+    let (mut gateway, _) = Gateway::open(&server, &credentials).await;
+    let state = gateway.stream(StreamClass::State).await;
+    let readings = gateway.stream(StreamClass::Readings).await;
+    // Gives the node time to accept both streams.
+    gateway.assert_no_frame().await;
+
+    server.backend.link().close(RefusalCode::Revoked.as_str(), "the gateway was removed");
+    let ends = async |(mut reader, mut writer): crate::gateway::Stream| {
+        let (read, stopped) = tokio::join!(reader.next(), writer.get_mut().stopped());
+        assert!(read.is_err() && stopped.is_err(), "the stream ended before its link: {read:?}, {stopped:?}");
+    };
+    let (control, (), ()) = tokio::join!(gateway.writer.get_mut().stopped(), ends(state), ends(readings));
+    assert!(control.is_err(), "the control stream was stopped before its link: {control:?}");
+    assert_eq!(crate::gateway::close_reason(&gateway.connection).await, "revoked");
+}
+
 #[test]
 fn every_refusal_code_round_trips() {
     for code in RefusalCode::ALL {
