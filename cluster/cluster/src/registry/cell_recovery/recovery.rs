@@ -154,7 +154,7 @@ impl RegistryHandle {
         let standing = self.standing_of(&row, &[]).await?;
         if row.recovery.is_none() && !standing.has_lost_majority() {
             return Err(CellChangeError::NotLost(format!(
-                "cell {name} has not lost its majority: {} are responding. If none of them is the leader, check the \
+                "cell {name} has not lost its majority (responding voters: {}). If it has no leader, check the \
                  network between them and their disks",
                 standing.voting().join(", ")
             )));

@@ -93,6 +93,22 @@ impl CellStanding {
     }
 }
 
+/// A replica from which a cell could be recovered. `P` orders replicas by how recent they are.
+struct Candidate<'a, P> {
+    name: &'a str,
+    is_voter: bool,
+    /// `None` if the node did not report it, as nodes of 0.3.0 do not.
+    progress: Option<P>,
+}
+
+/// Chooses the most recent replica. If the progress of any is unknown, voters come first, since a learner may still be
+/// copying.
+fn best_survivor<'a, P: Ord>(candidates: &[Candidate<'a, P>]) -> Option<&'a str> {
+    let is_any_unknown = candidates.iter().any(|candidate| candidate.progress.is_none());
+    let best = candidates.iter().max_by_key(|one| (is_any_unknown && one.is_voter, &one.progress, one.is_voter));
+    best.map(|candidate| candidate.name)
+}
+
 impl RegistryHandle {
     /// Queries the state of a cell's replicas, skipping the nodes in `offline`.
     pub(crate) async fn standing_of(&self, row: &CellRow, offline: &[String]) -> Result<CellStanding, Refusal> {
@@ -128,11 +144,13 @@ impl RegistryHandle {
         let present: BTreeSet<ReplicaId> = members.iter().filter(may_vote).map(|member| member.replica).collect();
         let answers = self.newest_voters_of(row.cell, &present).await;
 
-        let progress = |member: &&ClusterMember| {
-            answers.get(&member.replica).map(|answer| (answer.last_applied, answer.last_log_index))
-        };
-        let survivor = members.iter().filter(|member| copies.contains(&&*member.name)).max_by_key(progress);
-        standing.survivor = survivor.map(|member| member.name.clone());
+        let voting = standing.voting();
+        let candidates = members.iter().filter(|member| copies.contains(&&*member.name)).map(|member| Candidate {
+            name: &member.name,
+            is_voter: voting.contains(&&*member.name),
+            progress: answers.get(&member.replica).map(|answer| (answer.last_applied, answer.last_log_index)),
+        });
+        standing.survivor = best_survivor(&candidates.collect::<Vec<_>>()).map(str::to_owned);
 
         let newest = answers.values().max_by_key(|answer| answer.entry);
         let mut sets = newest.iter().flat_map(|answer| &answer.sets);
@@ -152,5 +170,27 @@ impl RegistryHandle {
 
         let answers = join_all(nodes.iter().map(ask)).await;
         nodes.iter().zip(answers).filter_map(|(replica, answer)| Some((*replica, answer?))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_survivor_is_the_most_recent_replica_or_a_voter_when_in_doubt() {
+        let best = |voter: Option<u64>, learner: Option<u64>| {
+            best_survivor(&[
+                Candidate { name: "voter", is_voter: true, progress: voter },
+                Candidate { name: "learner", is_voter: false, progress: learner },
+            ])
+        };
+
+        assert_eq!(best(Some(7), Some(9)), Some("learner"));
+        assert_eq!(best(Some(9), Some(7)), Some("voter"));
+        assert_eq!(best(Some(9), Some(9)), Some("voter"));
+        assert_eq!(best(None, Some(9)), Some("voter"));
+        assert_eq!(best(None, None), Some("voter"));
+        assert_eq!(best_survivor::<u64>(&[]), None);
     }
 }
