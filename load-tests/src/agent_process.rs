@@ -38,7 +38,7 @@ pub(crate) struct AgentSpec {
 }
 
 impl AgentSpec {
-    /// Registers a gateway of the site, whose files go into `dir`.
+    /// Registers a gateway in the site, and stores the gateway's files in `dir`.
     pub(crate) fn register(
         rest: &NodeRestClient,
         (site, name): (&str, &str),

@@ -27,12 +27,12 @@ pub(crate) struct BenchmarkContext {
     pub(crate) plan: BenchmarkPlan,
     pub(crate) runtime: Runtime,
     pub(crate) machine: MachineDescription,
-    /// Whether to measure the peer systems too.
+    /// Whether to also measure the systems that Twinmesh is compared with, such as Redis and etcd.
     pub(crate) peers: bool,
     /// The write rate that scenario W1 measured in this run, or that the user supplied instead. Some scenarios run at
     /// half this rate.
     pub(crate) writes_per_s: Option<f64>,
-    /// The `twind` builds that scenarios V1 and S2 compare.
+    /// The two `twind` builds that scenarios V1, S2 and U4 compare. Other scenarios run the second build.
     pub(crate) twinds: Vec<PathBuf>,
     pub(crate) figures: Vec<MeasuredFigure>,
     pub(crate) plots: Vec<Plot>,
@@ -147,7 +147,7 @@ impl BenchmarkContext {
         Ok(self.seeded_twins(site, twins, documents)?.0)
     }
 
-    /// Like [`Self::seeded`], but also returns the data needed to report for these twins.
+    /// Like [`Self::seeded`], but also returns the data needed to send reports for these twins.
     pub(crate) fn seeded_twins(
         &mut self,
         site: &str,

@@ -17,7 +17,7 @@ use crate::content::{ContentArgs, ContentGatewayArgs};
 use crate::member::ClusterMemberArgs;
 use crate::mqtt::args::{MqttArgs, MqttAuditArgs};
 
-/// Measures Twinmesh, and kills it to see what it loses.
+/// Benchmarks Twinmesh, and injects faults to check that it loses no data.
 #[derive(Debug, Parser)]
 #[command(version)]
 pub(crate) struct Cli {
@@ -27,57 +27,58 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Kills nodes and gateways at random moments under load and counts what is missing, doubled, goes back or is stale
+    /// Kills nodes and gateways at random under load, and counts lost, duplicated, reverted and stale data
     Audit(AuditArgs),
-    /// Kills a site's leader and runner and moves the site, while behaviours count messages and clients transfer by
-    /// transactions
+    /// Checks behaviours and transactions while a site's leader and behaviour runner are killed and the site moves
     BehaviourAudit(BehaviourAuditArgs),
-    /// Kills three agents and cuts their lines while both sides edit twins, and checks every edit and rule against a
+    /// Kills and partitions three agents while twins are edited on both sides, and checks edits and rules against a
     /// model
     StoreAudit(StoreAuditArgs),
-    /// How long a store waits when the active one of three nodes is killed, paused or cut off
+    /// Measures a store's outage when the active node of a three-node cluster is killed, paused or partitioned
     Failover(FailoverArgs),
-    /// How long a third node takes to join a cluster of many twins, and what its clients notice
+    /// Measures how long a third node takes to join a cluster with many twins, and the effect on write latency
     Join(JoinArgs),
-    /// The longest write while a store moves between cells under load
+    /// Measures the highest write latency while a store under load moves between cells
     SiteMove(SiteMoveArgs),
-    /// How long the gateways of a store wait when the one that holds their uplink is killed or hangs
+    /// Measures the outage of a store's gateways when the gateway that holds their uplink is killed or hangs
     Uplink(UplinkArgs),
-    /// Content delivery over a line of 3 Mbit/s, compared with nginx and curl, and the durability of uploads
+    /// Measures content delivery over a 3 Mbit/s link, compared with nginx and curl, and checks that uploads are
+    /// durable
     Content(ContentArgs),
-    /// Kills a node under reports over MQTT and counts what had a PUBACK and is missing
+    /// Kills a node while devices report over MQTT, and counts the reports that got a PUBACK but were lost
     MqttAudit(MqttAuditArgs),
-    /// Resource use and report rate of thousands of MQTT devices, compared with mosquitto
+    /// Measures the resource use and report rate with thousands of MQTT devices, compared with mosquitto
     Mqtt(MqttArgs),
-    /// Everything that is measured, beside the raw limits of the machine and what a user would run instead
+    /// Runs the benchmark scenarios, and compares the results with the machine's raw limits and with other systems
     All(AllArgs),
-    /// Strangers by the thousand at a node: what it takes of memory and cores, and what its clients notice
+    /// Floods a node with unauthenticated connections, and measures its memory, CPU and the effect on legitimate
+    /// clients
     Siege(SiegeArgs),
-    /// Half of what a node can do for a long while, with clients coming and going: does its memory stay flat?
+    /// Runs a node at half capacity for a long time, with client churn, and checks that its memory does not grow
     Soak(SoakArgs),
-    /// The scenarios of `all`
+    /// Lists the scenarios of `all`
     List,
-    /// Time until a node is ready, and its memory when idle
+    /// Measures a node's startup time, and its memory use when idle
     Idle(IdleArgs),
-    /// A node in this process, for the other subcommands
+    /// Runs a node in this process, for the other subcommands
     #[command(hide = true)]
     Node(NodeArgs),
-    /// A gateway in this process, for the audit
+    /// Runs a gateway in this process, for the audits
     #[command(hide = true)]
     GatewayWorker(WorkerArgs),
-    /// Many gateways in this process, for `failover`
+    /// Runs many gateways in this process, for `failover`
     #[command(hide = true)]
     CrowdWorker,
-    /// A gateway with a content cache in this process, for `content`
+    /// Runs a gateway with a content cache in this process, for `content`
     #[command(hide = true)]
     ContentGateway(ContentGatewayArgs),
-    /// actix-web serving a file's bytes from memory, as a baseline
+    /// Serves a file's bytes from memory with actix-web, as a baseline
     #[command(hide = true)]
     ActixBaseline {
         /// File with the response body to serve
         body: PathBuf,
     },
-    /// A QUIC server that echoes, as a baseline
+    /// Runs a QUIC echo server, as a baseline
     #[command(hide = true)]
     EchoBaseline {
         /// Directory for the server's certificates
@@ -85,7 +86,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Whom the audit kills.
+/// The processes that the audit kills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KillTarget {
     Node,
@@ -93,7 +94,7 @@ pub(crate) enum KillTarget {
     Both,
 }
 
-/// A bug that the node is given, to show that the audit finds it.
+/// A bug that is deliberately enabled in the node, to show that the audit detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum PlantedBugArg {
     AckBeforeCommit,
@@ -126,15 +127,15 @@ impl TryFrom<PlantedBugArg> for PlantedBug {
 
 #[derive(Debug, Args)]
 pub(crate) struct AuditArgs {
-    /// 1, 3, or more with --cells. In a cluster, nodes and gateways are also paused and partitioned, and reads are
-    /// checked for staleness
+    /// Number of nodes: 1, 3, or more with --cells. In a cluster, nodes and gateways are also paused and partitioned,
+    /// and reads are checked for staleness
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = one_or_cluster)]
     pub(crate) nodes: u32,
-    /// Cells of the cluster, between which the store moves all the time
+    /// Number of cells. With several cells, the store keeps moving between them
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) cells: u32,
-    /// Let automatic placement move the store, by changing its latency to the nodes. Gateways can then bypass their
-    /// partitions
+    /// Let automatic placement move the store, by varying the store's latency to the nodes. In this mode, a partitioned
+    /// gateway can bypass its partition
     #[arg(long)]
     pub(crate) auto: bool,
     /// In a cluster, also check that the alarms of 48 rules open and clear once, and reach a webhook in order
@@ -143,35 +144,37 @@ pub(crate) struct AuditArgs {
     /// Number of kills
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) kills: u32,
-    /// Pause between the kills for about this long in all [default: as fast as it recovers]
+    /// Approximate total duration of the pauses between kills, in seconds [default: only a short pause after each
+    /// recovery]
     #[arg(long, value_name = "S", value_parser = positive)]
     pub(crate) seconds: Option<f64>,
-    /// Decides the faults and their times [default: a new seed, which is printed]
+    /// Random seed for the faults and their timing [default: a new seed, which is printed]
     #[arg(long, value_name = "X")]
     pub(crate) seed: Option<u64>,
-    /// Whom to kill
+    /// Which processes to kill
     #[arg(long, value_enum, default_value_t = KillTarget::Both)]
     pub(crate) who: KillTarget,
-    /// Give the node a bug that the audit must find
+    /// Enable a deliberate bug in the node, which the audit must detect
     #[arg(long, value_enum, value_name = "BUG")]
     pub(crate) plant: Option<PlantedBugArg>,
     /// Inject only this fault into a cluster's nodes: killed, paused, cut-off, unread, full, hanging, set-back or
     /// moved. May be repeated
     #[arg(long, value_name = "FAULT")]
     pub(crate) fault: Vec<NodeFault>,
-    /// Gateways, each a process
+    /// Number of gateways, each in its own process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) gateways: u32,
-    /// Devices of each gateway
+    /// Number of devices per gateway
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) devices: u32,
     /// Time between the reports of a device; 0 for as fast as possible
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pub(crate) every_ms: u16,
-    /// Size of each twin's tags, for a fleet that exceeds the nodes' memory
+    /// Size of each twin's tags. Use this to test a fleet that does not fit into the nodes' memory
     #[arg(long, value_name = "KB", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=8))]
     pub(crate) tags_kb: u8,
-    /// Parent of the data directories; by default a temporary directory, which is kept after a failure
+    /// Directory in which the data directories are created; by default a temporary directory, which is kept after a
+    /// failure
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
@@ -191,16 +194,16 @@ impl AuditArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct UplinkArgs {
-    /// Number of failures of the uplink's holder, which is killed and paused in turn
+    /// Number of faults. The gateway that holds the uplink is alternately killed and paused
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) times: u32,
-    /// Gateways of the store, each a process
+    /// Number of gateways in the store, each in its own process
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..=33))]
     pub(crate) gateways: u32,
-    /// Write the figures to this file, too
+    /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Parent of the data directories; by default a temporary directory
+    /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
@@ -209,13 +212,13 @@ pub(crate) struct UplinkArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct RunSizeArgs {
-    /// At most 5 minutes
+    /// Run the quick set of scenarios, which takes at most 5 minutes
     #[arg(long)]
     pub(crate) quick: bool,
-    /// At most 30 minutes
+    /// Run all scenarios, which takes at most 30 minutes
     #[arg(long)]
     pub(crate) full: bool,
-    /// A moment: shows that it works, and nothing else
+    /// Run a brief smoke test, whose results are not meaningful
     #[arg(long, hide = true)]
     pub(crate) tiny: bool,
 }
@@ -224,41 +227,42 @@ pub(crate) struct RunSizeArgs {
 pub(crate) struct AllArgs {
     #[command(flatten)]
     pub(crate) size: RunSizeArgs,
-    /// Only these scenarios, as `list` names them
+    /// Run only these scenarios; `list` shows their names
     #[arg(long, value_name = "W1,W2", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
-    /// Without Redis, NATS, etcd and mosquitto
+    /// Skip the comparisons with other systems, such as Redis, NATS, etcd and mosquitto
     #[arg(long)]
     pub(crate) no_peers: bool,
-    /// W2 takes shares of this many updates a second where W1 is not run: builds can be compared under the same load
+    /// Capacity, in updates per second, to assume if W1 is not run. W2 runs at fractions of it, so builds can be
+    /// compared under the same load
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) w1_per_s: Option<u32>,
-    /// The two builds of twind that V1, S2 and U4 compare. Other scenarios run the second
+    /// The two builds of twind that scenarios V1, S2 and U4 compare. Other scenarios run the second build
     #[arg(long, value_names = ["BEFORE", "AFTER"], num_args = 2)]
     pub(crate) twinds: Vec<PathBuf>,
-    /// Write the figures to this file, too
+    /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
     /// Write the plots into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) svg_dir: Option<PathBuf>,
-    /// Parent of the data directories; by default a temporary directory
+    /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct IdleArgs {
-    /// Starts to take the median of
+    /// Number of node starts to time; the median is reported
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) starts: u32,
-    /// Twins that the node has when it is killed and started again
+    /// Number of twins in the node when its restart after a kill is timed
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) twins: u32,
-    /// Write the figures to this file, too
+    /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Parent of the data directories; by default a temporary directory
+    /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Measure this `twind` rather than the node in this binary
@@ -269,17 +273,17 @@ pub(crate) struct IdleArgs {
 /// The kinds of unauthenticated load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SiegeKind {
-    /// Connections to the REST without a token
+    /// Connections to the REST API without a token
     Rest,
-    /// TLS handshakes with the REST that lead to nothing
+    /// Incomplete TLS handshakes with the REST API
     Tls,
     /// A single host that keeps connecting to the REST API
     Connects,
-    /// QUIC handshakes that lead to no session
+    /// QUIC connections that never open a session
     Handshakes,
-    /// First packets of QUIC connections, from where nobody answers
+    /// QUIC Initial packets from addresses that never respond
     FirstPackets,
-    /// Connections to the MQTT listener that do not sign in
+    /// Connections to the MQTT listener that never authenticate
     Mqtt,
     /// A single host that keeps connecting to the MQTT listener
     MqttConnects,
@@ -305,50 +309,51 @@ impl SiegeKind {
 
 #[derive(Debug, Args)]
 pub(crate) struct SiegeArgs {
-    /// Only these
+    /// Run only these kinds of unauthenticated load
     #[arg(long, value_enum, value_name = "KIND,KIND", value_delimiter = ',')]
     pub(crate) only: Vec<SiegeKind>,
-    /// Connections at a time over TCP, and handshakes in all over QUIC
+    /// Number of attackers: concurrent connections over TCP, or total handshakes over QUIC
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(100..=50_000))]
     pub(crate) attackers: u32,
-    /// How long each goes on at least once all attackers were there
+    /// Minimum duration of each kind of load, in seconds, after all attackers have connected
     #[arg(long, value_name = "S", default_value_t = 8.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Write the figures to this file, too
+    /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Parent of the data directories; by default a temporary directory
+    /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SoakArgs {
-    /// How long; a sixth of it is warm-up
+    /// Duration of the test, in minutes; the first sixth is warm-up
     #[arg(long, value_name = "N", default_value_t = 30.0, value_parser = positive)]
     pub(crate) minutes: f64,
-    /// Reports a second; none: half of what a node takes of all these clients in a short run before
+    /// Reports per second; by default half of the node's capacity, which is first measured in a short run with the same
+    /// clients
     #[arg(long, value_name = "N", value_parser = positive)]
     pub(crate) rate: Option<f64>,
-    /// Gateways that report
+    /// Number of gateways that send reports
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) gateways: u32,
-    /// Devices of each
+    /// Number of devices per gateway
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) devices: u32,
-    /// More twins, that are used now and then
+    /// Number of additional twins, which are used only occasionally
     #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     pub(crate) registered: u64,
-    /// Let the node leak so much, to see that it is found
+    /// Make the node leak this many bytes per second, to check that the leak is detected
     #[arg(long, hide = true, value_name = "BYTES")]
     pub(crate) leak_bytes_per_s: Option<u64>,
-    /// Write figures and curves to this file, too
+    /// Also write the results and their time series to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
     /// Write the plots into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) svg_dir: Option<PathBuf>,
-    /// Parent of the data directory; by default a temporary directory
+    /// Directory in which the data directory is created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }

@@ -10,7 +10,7 @@ use twin_core::json::compact_len;
 use twin_core::value::{Members, Number, Value};
 use twin_gateway::{Gateway, Property, Update};
 
-/// Number of distinct prepared documents, so that a device's next report is always a change.
+/// Number of distinct prepared documents. Devices rotate through them, so that each report changes its twin.
 pub(crate) const PREPARED: usize = 64;
 
 /// Returns a shelf label's full report, padded to `size_bytes` as compact JSON. Its measurements vary with `number`.

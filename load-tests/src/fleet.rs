@@ -16,7 +16,7 @@ use crate::measure::{ClosedLoopClient, CompletionRecorder, ScheduledArrival};
 use crate::plan::BATCH;
 use crate::rest::NodeRestClient;
 
-/// How long connecting, attaching and draining may take.
+/// Timeout for the gateways to connect, to attach their devices, or to drain their outboxes.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A gateway of the fleet, with its devices.
@@ -77,7 +77,7 @@ impl GatewayFleet {
         let members = credentials.into_iter().enumerate().map(|(number, credentials)| {
             let mut options = Options::new(node.as_str(), credentials, outboxes.path().join(number.to_string()));
             options.wait_at_cap = true;
-            // Merged reports would be counted twice.
+            // Disable coalescing: reports that the SDK merged into one would still be counted separately.
             options.coalesce = false;
             options.lan = on_lan.then(|| Lan::new("127.0.0.1:0"));
             let device = |at| anyhow::Ok(TwinId::new(&format!("hot-{prefix}-{number}-{at}"))?);

@@ -30,7 +30,7 @@ impl HttpClient {
         Ok(Self { stream, requests, next: 0, input: Vec::with_capacity(16 * 1024) })
     }
 
-    /// Sends the next of its requests, and returns the answer's body.
+    /// Sends the next prepared request, and returns the response's body.
     pub(crate) async fn get(&mut self) -> anyhow::Result<&[u8]> {
         let request = self.requests.get(self.next).context("no request")?;
         self.next = (self.next + 1) % self.requests.len();

@@ -32,7 +32,7 @@ const STANDBY_CORE_MAX: f64 = 0.02;
 const STANDBY_CPU_WINDOW: Duration = Duration::from_secs(10);
 /// Idle time before memory is sampled.
 const IDLE_FOR: Duration = Duration::from_secs(5);
-/// Size of the documents that the twins have.
+/// Size of each twin's reported document, in bytes.
 const DOCUMENT_BYTES: usize = 300;
 /// Number of twins reported in one call.
 const BATCH: usize = 500;

@@ -53,7 +53,7 @@ fn memory_bytes() -> u64 {
     total.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
-/// Device and file system that hold a path.
+/// Returns the device and the file system on which `path` is stored.
 fn disk_of(path: &Path) -> String {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();

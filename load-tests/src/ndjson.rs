@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use twin_node_harness::http::{LAST_CHUNK, Request};
 
-/// Bytes of lines that are sent as one chunk.
+/// Size of the HTTP chunks in which the request's lines are sent, in bytes.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Posts these lines as updates. Returns the number of successful results, and fails on any other result.
@@ -130,7 +130,7 @@ mod tests {
     fn results_are_counted_wherever_the_chunks_are_cut() {
         let body = b"1a\r\n{\"id\":\"a\",\"status\":200}\n{\"\r\n17\r\nid\":\"b\",\"status\":200}\n\n\r\n0\r\n\r\n";
         let whole = [HEAD, &body[..body.len()]].concat();
-        // The empty line above is not a result, and must be an error.
+        // The response body above contains an empty line, which is not a result and must cause an error.
         let mut results = BatchResultReader::default();
         assert!(results.take(&whole).is_err());
         let body = b"1a\r\n{\"id\":\"a\",\"status\":200}\n{\"\r\n16\r\nid\":\"b\",\"status\":200}\n\r\n0\r\n\r\n";

@@ -19,13 +19,14 @@ use crate::member::ClusterMemberArgs;
 use crate::node::{CHATTER, STOP};
 use crate::rest::NodeRestClient;
 
-/// How long a start may take before it counts as hanging; a debug build on a busy machine needs seconds.
+/// Timeout for a node to become ready. A debug build on a busy machine needs several seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of a graceful stop, which closes the sessions and writes a last checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory budget of a node, unless its scenario or `TWIND_MEMORY` sets one: several nodes share the machine.
+/// The default memory budget of a node, which a scenario or `TWIND_MEMORY` can override. It is small because several
+/// nodes share the machine.
 pub(crate) const MEMORY_BYTES: u64 = 512 * 1024 * 1024;
 
 /// How a node is started.
@@ -111,7 +112,8 @@ impl NodeSpec {
             command.stderr(log.try_clone().context("the node's log")?);
         } else {
             command.stderr(Stdio::piped());
-            // If the harness dies while the node is paused, the kernel sends SIGHUP to the orphaned process group.
+            // Use a separate process group: if the harness dies while the node is paused, the kernel then sends SIGHUP
+            // to the orphaned group, which ends the node.
             command.process_group(0);
         }
 
@@ -145,7 +147,7 @@ impl NodeSpec {
 /// A running node; killed when dropped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
-    /// The program is a `twind`, which reads no commands from its standard input.
+    /// Whether the process is an external `twind` binary, which reads no commands from its standard input.
     is_twind: bool,
     child: Process,
     ready_after: Duration,

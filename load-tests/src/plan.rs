@@ -39,7 +39,7 @@ pub(crate) struct BenchmarkPlan {
     pub(crate) in_flight: u32,
     /// Number of twins per gateway that report in the write load.
     pub(crate) hot_per_gateway: u32,
-    /// Twins that are registered during the write load, including the hot ones.
+    /// Number of registered twins during the write load, including the twins that report.
     pub(crate) registered: u64,
     /// Twin counts of the large data directories, in ascending order.
     pub(crate) registered_large: &'static [u64],

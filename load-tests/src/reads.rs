@@ -15,11 +15,12 @@ use crate::measure::ClosedLoopClient;
 use crate::plan::DOCUMENT_BYTES;
 use crate::seeded::seeded_id;
 
-/// Single reads in flight per gateway, in a closed loop.
+/// Number of single-twin reads in flight per gateway, in a closed loop.
 pub(crate) const SINGLE_IN_FLIGHT: usize = 64;
 /// Batch reads in flight per gateway.
 pub(crate) const CALLS_IN_FLIGHT: usize = 4;
-/// One view in this many is checked in full. For the others, only the version of `reported` is checked.
+/// Sampling interval of full checks: every Nth view is checked in full. For the others, only the version of `reported`
+/// is checked.
 pub(crate) const CHECK_ONE_IN: usize = 64;
 
 /// Maximum time for which a read is retried.

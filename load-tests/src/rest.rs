@@ -27,7 +27,7 @@ const PAGE_TWINS: usize = 1000;
 #[derive(Clone)]
 pub(crate) struct NodeRestClient {
     client: Client,
-    /// A client of the same node without a timeout.
+    /// A client of the same node whose timeout is effectively unlimited.
     patient: Client,
     token: String,
 }
@@ -120,7 +120,7 @@ impl NodeRestClient {
         self.insist(&Method::PUT, &format!("/api/v1/sites/{site}"), |_| Some(body.clone())).map(drop)
     }
 
-    /// Makes credentials for a gateway and writes them to a file.
+    /// Registers a gateway in a site, and writes the gateway's credentials to `file`.
     pub(crate) fn add_gateway(&self, site: &str, name: &str, file: &Path) -> anyhow::Result<()> {
         // If the response with the credentials was lost, the gateway's name is already taken, so a retry needs a new
         // name.

@@ -14,7 +14,7 @@ const ENDED_BY_SIGNAL: i32 = 128;
 /// Maximum number of attempts to remove a directory whose processes are still exiting.
 const REMOVALS: u32 = 20;
 
-/// The directory counts as gone once it was absent this many times in a row.
+/// The directory counts as removed once this many consecutive attempts have found it absent.
 const ABSENT_TIMES: u32 = 3;
 /// Set when a signal has arrived and the signal-handling thread is terminating the program.
 static IS_ENDING: AtomicBool = AtomicBool::new(false);

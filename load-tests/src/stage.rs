@@ -85,8 +85,9 @@ impl NodeWithFleet {
     }
 }
 
-/// Opens connected gateways with attached devices; `size` is the number of gateways and the devices of each. `node` is
-/// a comma-separated list of `host:port`. With `on_lan`, other gateways can use these as their uplink.
+/// Opens connected gateways with attached devices. `size` is the number of gateways and the number of devices per
+/// gateway. `node` is a comma-separated list of `host:port`. With `on_lan`, other gateways can use the new gateways as
+/// their uplink.
 pub(crate) fn open_fleet(
     bench: &mut BenchmarkContext,
     rest: &NodeRestClient,

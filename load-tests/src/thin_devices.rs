@@ -40,7 +40,7 @@ pub(crate) struct ThinDeviceCounters {
     pub(crate) received: AtomicU64,
     /// Frames that carried the deltas.
     pub(crate) frames: AtomicU64,
-    /// Committed reports of applied changes.
+    /// Number of reports of applied changes that the node has committed.
     pub(crate) applied: AtomicU64,
 }
 
@@ -118,8 +118,8 @@ async fn attach(
             twin: twin.clone(),
             stay: STAY,
             saw: AttachmentNo::default(),
-            // Claim to know a new twin's version of `desired`, so that the gateway starts up to date, like a
-            // long-running gateway.
+            // Present the version of `desired` that a new twin has as already known, so that the gateway starts up to
+            // date, like a long-running gateway.
             knows: Version::new(1),
         };
         control

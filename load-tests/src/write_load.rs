@@ -18,7 +18,7 @@ pub(crate) struct WriteLoadMeasurement {
     after: MetricsSnapshot,
 }
 
-/// Nodes with the gateways that load them.
+/// The nodes under test, and the gateways that generate their load.
 pub(crate) struct WriteLoadSetup<'a> {
     pub(crate) fleet: &'a GatewayFleet,
     /// A client of the node that serves the gateways.

@@ -1,6 +1,6 @@
 //! Makes the linker pack the relocations of a debug build. The loader reads the whole relocation table at each start,
-//! and the table stays resident: unpacked, it is a tenth of an idle node's memory. Optimised builds have few
-//! relocations, and may have to run on an older glibc.
+//! and the table stays resident: without packing, it takes a tenth of an idle node's memory. Optimised builds are not
+//! packed: they have few relocations, and may have to run on an older glibc.
 #![allow(clippy::disallowed_methods, reason = "a build script")]
 
 use std::env::var;

@@ -64,7 +64,7 @@ pub use registry::fleet::{
 pub use registry::moves::{MoveBreakpoint, SiteHold};
 pub use registry::{CellView, Departure, FeatureError, RegistryHandle};
 
-/// Types for the traffic between nodes.
+/// Types for communication between nodes.
 pub mod peers {
     pub use twin_consensus::peers::{
         ByteStream, DeviceConnectionInfo, ForwardedStream, OnForwarded, OnForwardedDevice,

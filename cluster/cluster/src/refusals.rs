@@ -9,8 +9,8 @@ pub fn unreadable(what: impl std::fmt::Display, error: impl std::fmt::Display) -
     Refusal::Unavailable { message: format!("stored state of {what} cannot be read: {error}"), retry_after_ms: 10_000 }
 }
 
-/// Passes through `found`, a result computed from rows that the caller is about to write, and first confirms leadership
-/// if it is an error.
+/// Returns `found`, a result computed from rows that the caller is about to write. If `found` is an error, first
+/// confirms that this node is still the leader.
 ///
 /// **Invariant:** an error is returned only after the leadership is confirmed. A partitioned leader would otherwise
 /// refuse a request because of rows that another leader has changed since.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-/// A Raft entry accepts no further proposal once its rows exceed this total size. Larger entries would delay their
-/// first command; with smaller entries, callers would wait for the log while CPU cores are idle.
+/// Size threshold for batching: no further proposal is added to a Raft entry once its rows exceed this total size.
+/// Larger entries would delay their first command; with smaller entries, callers would wait for the log while CPU cores
+/// are idle.
 pub const ENTRY_FILL_BYTES: u64 = 256 * 1024;
 /// A Raft entry accepts no further proposal once it has this many rows. The byte limit alone is not enough, because
 /// deletes are small.
@@ -27,8 +28,8 @@ pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A leader stops serving after this long without a response from a quorum. Longer than the leader's lease, after whose
 /// expiry another node may be elected.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_millis(1200);
-/// Interval between checks of whether openraft's core is blocked on the disk. Short enough, since ticks take at least
-/// forty such intervals to fill the core's notification queue.
+/// Interval between checks of whether openraft's core is blocked on the disk. This is frequent enough, since ticks take
+/// at least forty times as long to fill the core's notification queue.
 pub const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay suggested to callers after a leader change.
 pub const RETRY_UNAVAILABLE_MS: u64 = 200;
@@ -54,8 +55,8 @@ pub const CATCH_UP_LOG_DISK_PART: u64 = 4;
 /// The log is no longer retained for a replica that has installed a snapshot and then answers no heartbeat for this
 /// long.
 pub const SNAPSHOT_REPLICA_OFFLINE_AFTER: Duration = Duration::from_secs(10);
-/// Number of entries since the last purge at which a checkpoint triggers another purge. There is also a limit in bytes
-/// ([`twin_storage::LogBudget::should_purge`]).
+/// A checkpoint triggers a purge of the log once it covers this many entries beyond the last purge. A threshold in
+/// bytes can also trigger a purge ([`twin_storage::LogBudget::should_purge`]).
 pub const LOG_PURGE_ENTRIES: u64 = 1000;
 /// Interval at which a log that is due for a purge is checked again, if no checkpoint completes meanwhile.
 pub const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,8 +80,8 @@ pub const FOREIGN_CALLERS_MAX: usize = 16;
 pub const ROLLED_BACK_BACKOFF_MIN: Duration = Duration::from_millis(200);
 /// Longest backoff before entries are sent again to a rolled-back replica. The backoff doubles each time.
 pub const ROLLED_BACK_BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// New streams get a new connection once the current connection's estimated round-trip time exceeds its minimum
-/// round-trip time by this much. A process pause of ten seconds is enough to cause this.
+/// A connection to a peer is replaced, for new streams, once its estimated round-trip time exceeds its minimum
+/// round-trip time by this much. A process pause of ten seconds is enough to inflate the estimate that far.
 pub const PEER_ROUND_TRIP_EXCESS_MAX: Duration = Duration::from_millis(1200);
 /// How long connecting to another node may take.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,7 +13,8 @@ pub struct RunnerCommand {
 }
 
 impl RunnerCommand {
-    /// The running program. `/proc/self/exe` still refers to it after an upgrade has replaced the file.
+    /// Uses the current executable. On Linux this is `/proc/self/exe`, which stays valid after an upgrade has replaced
+    /// the file.
     pub fn this_program() -> Self {
         if cfg!(target_os = "linux") {
             Self::new("/proc/self/exe")
@@ -22,7 +23,8 @@ impl RunnerCommand {
         }
     }
 
-    /// Another program, such as an installed `twind`. Give a path: the child's environment has no `PATH`.
+    /// Uses another executable, such as an installed `twind`. Pass a path rather than a bare name: the child's
+    /// environment has no `PATH`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self { program: program.into(), is_thread: false }
     }

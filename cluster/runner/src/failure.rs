@@ -1,4 +1,4 @@
-//! Why code was refused or a turn failed.
+//! The errors for invalid code and for failed turns.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The bounds of code and of a turn.
+//! Resource limits for a behaviour's code and its turns.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub const OUTPUT_BYTES_MAX: usize = 32 << 10;
 /// fail correct code.
 pub const TURN_CPU_MAX: Duration = Duration::from_millis(100);
 
-/// CPU time after which a child starts no further turn of a batch, so that batching does not lengthen the delay that
+/// CPU time after which a child starts no further turn of a batch. This keeps batching from adding to the delay that
 /// slow code causes.
 pub(crate) const BATCH_CPU_MAX: Duration = Duration::from_millis(2);
 

@@ -23,7 +23,7 @@ use crate::protocol::{
 /// A running child, which is killed on drop. After an I/O error or a cancelled call it must not be used again.
 #[derive(Debug)]
 pub(crate) struct Process {
-    /// `None` for [`RunnerCommand::on_thread`].
+    /// The child process, or `None` if the runner is a thread ([`RunnerCommand::on_thread`]).
     child: Option<Child>,
     requests: ChildStdin,
     replies: BufReader<ChildStdout>,
@@ -35,7 +35,7 @@ pub(crate) struct Process {
     next_slot: usize,
     /// The CPU time that the child has reported, and that has not been charged to a turn yet.
     pub(crate) cpu_time: Duration,
-    /// Why the child has no system call filter.
+    /// The reason why the child has no seccomp filter, or `None` if it has one.
     pub(crate) unconfined: Option<String>,
 }
 

@@ -9,8 +9,8 @@ use rustix::process::Signal;
 
 use crate::failure::{FailureKind, Fault, bounded_text};
 
-/// Request: check code and keep it. The payload is a slot number and the code. A failure leaves the slot unchanged. The
-/// output is [`ES_MODULE`], [`ES_MODULE_WITH_TURN`] or empty.
+/// Request: validate code and load it into a slot. The payload is a slot number and the code. A failure leaves the slot
+/// unchanged. The output is [`ES_MODULE`], [`ES_MODULE_WITH_TURN`] or empty.
 pub(crate) const LOAD: u8 = 1;
 /// Request: run a turn. The payload is a slot number and the input.
 pub(crate) const RUN: u8 = 2;

@@ -33,7 +33,8 @@ pub struct Turn {
     pub output: Result<Vec<u8>, Failure>,
     /// The first lines that the code logged, even if the turn then failed.
     pub logs: Vec<String>,
-    /// The child's CPU time for the turn, which is unaffected by machine load. For a failed turn, the wall time.
+    /// The child's CPU time for the turn, which is unaffected by machine load. For a failed turn, this is the wall time
+    /// instead.
     pub cost: Duration,
 }
 

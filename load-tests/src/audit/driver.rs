@@ -41,8 +41,8 @@ pub(crate) struct Audit {
     pub(super) nodes: ClusterNodes,
     pub(super) gateways: GatewayProcesses,
     pub(super) testbed: &'static Testbed,
-    /// The devices of each sender, which is a gateway or a connection. Their acknowledgements show that the sender
-    /// works.
+    /// The devices of each sender, which is a gateway or a connection. Acks of these devices' reports show that the
+    /// sender works.
     pub(super) senders: Vec<&'static [Device]>,
     /// The seeded generator that draws the faults. Races between threads and processes still differ from run to run.
     pub(super) random: SmallRng,

@@ -21,7 +21,7 @@ pub(crate) struct GatewayProcessConfig {
     pub(crate) devices: u32,
     /// Time from one report of a device to the next; zero means as fast as possible.
     pub(crate) every: Duration,
-    /// The gateway takes part in a LAN.
+    /// Whether the gateway connects to the site's other gateways over a LAN.
     pub(crate) on_lan: bool,
     /// The gateway reaches the nodes over links that can be cut.
     pub(crate) can_be_cut: bool,

@@ -11,7 +11,7 @@ use crate::audit::gateway_process::GatewayProcess;
 use crate::audit::network_paths::GatewayNodeLinks;
 use crate::cluster::NodeFault;
 
-/// The name of the law that a node never asks for a report that its gateway has already removed from the outbox.
+/// The name of the invariant that a node never asks for a report that its gateway has already removed from the outbox.
 pub(super) const NO_NUMBER_LOST: &str = "no number is declared lost";
 /// Maximum time after the last report for the outboxes to become empty.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);

@@ -29,7 +29,7 @@ impl AckJournalWriter {
         Ok(Self { file })
     }
 
-    /// Appends a step of the device with this index.
+    /// Appends a line that records `step` for the device with index `device`.
     pub(crate) fn record(&self, device: usize, step: Step) -> anyhow::Result<()> {
         let (kind, number) = match step {
             Step::Promised(number) => ('p', number),

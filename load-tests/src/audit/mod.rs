@@ -1,4 +1,4 @@
-//! The audits: the workloads of `twin-workloads` on real processes, which are killed, paused and cut off.
+//! The audits: run the workloads of `twin-workloads` on real processes, which are killed, paused and partitioned.
 //!
 //! The [`driver`] runs every audit. A command only chooses its workloads, injects its faults, and prints the report in
 //! its own format:
@@ -7,11 +7,11 @@
 //! |---|---|---|
 //! | `audit` ([`run()`]) | counters; in a cluster also the register and alarms | [`single_node`] or [`cluster`] |
 //! | `mqtt-audit` ([`mqtt`]) | counters over MQTT | [`single_node`] |
-//! | `behaviour-audit` ([`behaviours`]) | counters with behaviours, and transfers | kills of leaders and runners, and moves |
-//! | `store-audit` ([`store`]) | a store's edits and rules | kills and cuts of agents, and moves |
-//! | [`uplink`] | counters | kills and pauses of the uplink's holder |
+//! | `behaviour-audit` ([`behaviours`]) | counters with behaviours, and transfers | kills of leaders and runners, and site moves |
+//! | `store-audit` ([`store`]) | a store's edits and rules | kills and partitions of agents, and site moves |
+//! | [`uplink`] | counters | kills and pauses of the gateway that holds the uplink |
 //!
-//! A [`worker`] is a gateway process, which tells the driver of its progress through a [`journal`].
+//! A [`worker`] is a gateway process, which reports its progress to the driver through a [`journal`].
 
 pub(crate) mod behaviours;
 mod cluster;

@@ -23,7 +23,8 @@ use crate::scratch::ScratchDirectory;
 const RULES: Rules = Rules { count: 48, scale: 20 };
 /// Maximum pause between the resumption of acks and the next fault, unless `--seconds` is given.
 const PAUSE_MS_MAX: u64 = 300;
-/// Maximum pause before a fault of a single node with a planted bug, which is detectable only just after an ack.
+/// Maximum pause before a fault when a single node runs with a planted bug. The bug is detectable only if the fault
+/// comes just after an ack.
 const PAUSE_PLANTED_MS_MAX: u64 = 30;
 
 /// Runs an audit and prints its results. Returns `false` unless the verdict is clean.

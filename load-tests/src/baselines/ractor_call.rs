@@ -33,7 +33,7 @@ impl Actor for NoopActor {
         calls: &mut u64,
     ) -> Result<(), ActorProcessingErr> {
         *calls += 1;
-        // The caller may have gone.
+        // The caller may have stopped waiting for the reply.
         let _ = reply.send(*calls);
         Ok(())
     }

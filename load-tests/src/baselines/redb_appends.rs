@@ -12,7 +12,7 @@ const CACHE_BYTES: usize = 32 * 1024 * 1024;
 
 const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
 
-/// A file that is appended to.
+/// A redb file to which the baseline appends rows.
 pub(crate) struct RedbAppends {
     db: Database,
     next_key: u64,

@@ -139,7 +139,7 @@ impl CrowdGateway {
         }
     }
 
-    /// Reports for the middle device, and returns the time of the ack.
+    /// Sends a report for the device in the middle of the gateway's range, and returns the time of the ack.
     async fn report(self, round: u32) -> anyhow::Result<Instant> {
         self.gateway.report(&self.device(self.devices / 2)?, &json!({ "round": round })).await?.acked().await?;
         Ok(Instant::now())

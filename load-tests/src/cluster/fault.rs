@@ -27,7 +27,7 @@ pub(crate) enum NodeFault {
 }
 
 impl NodeFault {
-    /// The faults that apply only to nodes, and that the harness plants in the nodes it runs.
+    /// The faults that are specific to nodes, unlike kills, pauses and partitions, which also apply to gateways.
     pub(crate) const PLANTED: [Self; 5] =
         [Self::Unread, Self::Disk(DiskCondition::Full), Self::Disk(DiskCondition::Hanging), Self::SetBack, Self::Moved];
 }

@@ -103,7 +103,7 @@ fn two_nodes(bench: &mut BenchmarkContext, twins: u64) -> anyhow::Result<Cluster
     Ok(members)
 }
 
-/// Fails if a node's own copy lacks the last of the twins.
+/// Fails if the node's own replica lacks the last seeded twin.
 fn has_all(rest: &NodeRestClient, twins: u64) -> anyhow::Result<()> {
     let path = format!("/api/v1/twins/{}?consistency=stale", seeded_id(twins - 1));
     wait("a node that knows how old its copy is", || match rest.ask(Method::GET, &path, None, None)? {

@@ -179,7 +179,7 @@ impl ClusterNodes {
         }
     }
 
-    /// Waits until writes would survive the loss of a node.
+    /// Waits until the cluster can tolerate the loss of one node.
     pub(crate) fn wait_until_whole(&self) -> anyhow::Result<()> {
         self.nodes("a cluster that survives a loss", |nodes| nodes["lossesSurvived"] == 1).map(drop)
     }
@@ -325,7 +325,7 @@ impl ClusterNodes {
         (0..self.specs.len()).try_for_each(|at| self.kill(at))
     }
 
-    /// Restarts all nodes after [`Self::kill_all`], and waits until they agree.
+    /// Restarts all nodes after [`Self::kill_all`]. In a cluster, waits until it can tolerate the loss of one node.
     pub(crate) fn start_all(&mut self) -> anyhow::Result<()> {
         for at in 0..self.specs.len() {
             self.restore(at, NodeFault::Kill)?;

@@ -9,21 +9,21 @@ use twin_core::content::CONTENT_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ContentCase {
-    /// Payload over the lines of stores whose screens share 80 % of their content
+    /// Bytes sent over the links of stores whose screens share 80 % of their content
     Stores,
-    /// Copies over the line when all gateways want one file
+    /// Number of copies sent over the link when all gateways request the same file
     OneFile,
-    /// Extra bytes over the line after kills and a site move
+    /// Extra bytes sent over the link when a kill or a site move interrupts a transfer
     Faults,
     /// Latency of alarms and prices during downloads
     Latency,
-    /// Memory of a node and a gateway for a large file
+    /// Memory use of a node and a gateway while they transfer a large file
     Memory,
-    /// Acknowledged uploads after kills and a wiped disk
+    /// Whether acknowledged uploads survive node kills and a wiped disk
     Uploads,
 }
 
-/// In the order in which they happen.
+/// The faults that interrupt a transfer, in the order in which they are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum TransferFault {
     /// The site moves to another cell
@@ -41,13 +41,13 @@ pub(crate) struct ContentArgs {
     /// Cases to run; by default all
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) case: Vec<ContentCase>,
-    /// Gateways of a store
+    /// Number of gateways per store
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(3..=64))]
     pub(super) gateways: u32,
     /// stores: number of stores
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=10))]
     pub(super) stores: u32,
-    /// stores: screens of a store
+    /// stores: number of screens per store
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = value_parser!(u32).range(1..=400))]
     pub(super) screens: u32,
     /// stores: bytes that each screen gets
@@ -56,13 +56,15 @@ pub(crate) struct ContentArgs {
     /// one-file, latency: size of a file
     #[arg(long, value_name = "BYTES", default_value_t = 20_000_000, value_parser = file_size)]
     pub(super) file_bytes: u64,
-    /// faults: the faults, each in the middle of a transfer; by default all
+    /// faults: the faults to inject, each in the middle of a transfer; by default all
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) fault: Vec<TransferFault>,
-    /// faults: size of a file. Above 2 MiB, a transfer that starts again from zero misses the target
+    /// faults: size of a file. With more than 2 MiB, a transfer that restarts from zero instead of resuming misses the
+    /// target
     #[arg(long, value_name = "BYTES", default_value_t = 3_000_000, value_parser = file_size)]
     pub(super) fault_bytes: u64,
-    /// latency: duration of the measurement during downloads. The idle line gets a third of it, and the peer half
+    /// latency: duration of the measurement during downloads. The idle link is measured for a third of this time, and
+    /// the comparison with curl for half
     #[arg(long, value_name = "S", default_value_t = 40, value_parser = value_parser!(u64).range(1..=86_400))]
     pub(super) seconds: u64,
     /// memory: size of the file
@@ -74,16 +76,16 @@ pub(crate) struct ContentArgs {
     /// uploads: size of a file
     #[arg(long, value_name = "BYTES", default_value_t = 300_000, value_parser = value_parser!(u64).range(1000..=4_000_000))]
     pub(super) upload_bytes: u64,
-    /// Timeout of each wait for a transfer; raise it with the sizes
+    /// Timeout of each wait for a transfer; increase it for larger files
     #[arg(long, value_name = "S", default_value_t = 150, value_parser = value_parser!(u64).range(1..=86_400))]
     timeout_seconds: u64,
-    /// Leave out nginx and curl
+    /// Skip the comparisons with nginx and curl
     #[arg(long)]
     pub(super) no_peers: bool,
-    /// Write the figures to this file, too
+    /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Parent of the data directories; by default a temporary directory
+    /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
 }

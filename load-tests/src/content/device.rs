@@ -15,7 +15,7 @@ use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Time without received data after which a device reconnects.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes that are compared at a time.
+/// Size of the blocks in which downloaded data is compared with the original, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
 /// The files that the devices of one gateway download, one after the other.

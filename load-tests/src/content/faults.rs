@@ -43,7 +43,7 @@ struct FaultyStore {
 
 struct TransferOutcome {
     line_bytes: u64,
-    /// The bytes that had crossed the line when the kill or the move was complete.
+    /// The bytes that had crossed the link by the time the kill or the move was complete.
     before_fault_bytes: u64,
     wrong_bytes: u64,
     seconds: f64,

@@ -16,7 +16,7 @@ use twin_core::content::ContentId;
 use super::wait::until;
 use crate::rest::NodeRestClient;
 
-/// Bytes that are generated at a time.
+/// Size of the blocks in which a file is generated, in bytes.
 const BLOCK_BYTES: u64 = 256 * 1024;
 
 /// A generated file.

@@ -30,7 +30,7 @@ pub(super) struct CachingGateway {
 }
 
 impl CachingGateway {
-    /// Opens the gateway, attaches its twins, and fetches the contents that they name.
+    /// Opens the gateway, attaches its twins, and fetches the contents that their desired state refers to.
     pub(super) fn open(runtime: &Handle, args: &ContentGatewayArgs) -> anyhow::Result<Self> {
         let _runtime = runtime.enter();
         let credentials = Credentials::load(&args.credentials).context("the gateway's credentials")?;

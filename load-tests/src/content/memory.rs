@@ -75,7 +75,7 @@ fn sampling<T: Send>(
     })
 }
 
-/// The resident and the anonymous bytes of a process, when it was idle and at their peaks.
+/// A process's resident and anonymous memory, in bytes: when idle, and at the peak.
 struct MemoryGrowth {
     pid: u32,
     idle: [u64; 2],

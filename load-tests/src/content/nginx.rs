@@ -11,9 +11,9 @@ use crate::bench::BenchmarkContext;
 use crate::links::ShapedLine;
 use crate::peers::process::{PeerProcess, find};
 
-/// One nginx with both servers, which is killed when it is dropped.
+/// One nginx process that runs both the origin server and the proxy. Killed when dropped.
 pub(super) struct Nginx {
-    /// The origin's address at the store's end of the line.
+    /// The address at which the origin server is reached from the store, over the shaped link.
     pub(super) origin: SocketAddr,
     /// The address of the caching proxy.
     pub(super) proxy: SocketAddr,

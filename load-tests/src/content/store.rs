@@ -117,7 +117,7 @@ impl ContentStore {
         Ok(processes)
     }
 
-    /// Waits until the leader of the site's cell has heard from this many content caches.
+    /// Waits until at least `count` gateways have polled the leader of the site's cell for contents.
     pub(super) fn until_gateways_poll(&self, count: usize) -> anyhow::Result<()> {
         until(&format!("{count} gateways to poll for contents"), STEP_TIMEOUT, || {
             let transfers = self.transfers()?;

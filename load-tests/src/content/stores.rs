@@ -19,7 +19,7 @@ use crate::output::{FigureTarget, MeasuredFigure};
 
 pub(super) const CASE: &str = "stores";
 /// Target for the payload that crosses the links, as a percentage of the bytes that the screens receive. The
-/// theoretical minimum for 200 screens is 20.4.
+/// theoretical minimum for 200 screens is 20.4%.
 const PAYLOAD_PERCENT_MAX: f64 = 20.6;
 
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {

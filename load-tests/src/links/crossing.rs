@@ -51,7 +51,7 @@ struct DelayedPacket {
     to: SocketAddr,
 }
 
-/// A single direction of the line.
+/// One direction of the simulated link.
 #[derive(Clone)]
 pub(super) struct LinkDirection {
     thin: Option<LinkLimits>,
@@ -87,7 +87,7 @@ impl LinkDirection {
                 *free_at = sent;
                 due
             };
-            // The receiver lives as long as the line.
+            // This send cannot fail while the link is open, since the channel's receiver lives as long as the link.
             let _ = self.parcels.send(DelayedPacket { due, packet: packet.to_vec(), by: by.clone(), to });
         } else {
             let _ = by.send_to(packet, to).await;

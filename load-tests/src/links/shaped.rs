@@ -35,7 +35,7 @@ pub(crate) struct ShapedLine {
     _guard: DropGuard,
 }
 
-/// One direction of the line.
+/// The queue for one direction of the link, shared by UDP and TCP traffic.
 #[derive(Clone)]
 struct SharedQueue {
     limits: LinkLimits,

@@ -29,7 +29,7 @@ pub(crate) struct ClosedLoopMeasurement {
 }
 
 impl ClosedLoopMeasurement {
-    /// Operations a second.
+    /// Returns the throughput, in operations per second.
     pub(crate) fn per_s(&self) -> f64 {
         let seconds = self.lasted.as_secs_f64();
         if seconds > 0.0 { self.operations as f64 / seconds } else { 0.0 }

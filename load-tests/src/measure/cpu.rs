@@ -22,7 +22,7 @@ pub(crate) struct CpuTimeMeter {
 pub(crate) struct CpuUse {
     /// The interval's length, in seconds.
     pub(crate) lasted_s: f64,
-    /// CPU seconds of each process that was watched, in order.
+    /// CPU seconds of each measured process, in the order of the process ids passed to `begin`.
     pub(crate) pids_s: Vec<f64>,
     /// CPU seconds of this process, including the load generators and everything else that runs in it.
     pub(crate) own_s: f64,
@@ -33,7 +33,7 @@ pub(crate) struct CpuUse {
 }
 
 impl CpuTimeMeter {
-    /// Begins to watch these processes and this one.
+    /// Starts measuring the CPU time of the processes `pids` and of this process.
     pub(crate) fn begin(pids: &[u32]) -> anyhow::Result<Self> {
         let (busy_s, stolen_s) = machine_s()?;
         let used_s = pids.iter().map(|pid| cpu_s(*pid)).collect::<anyhow::Result<_>>()?;
@@ -48,7 +48,7 @@ impl CpuTimeMeter {
         })
     }
 
-    /// The CPU use since the watch began.
+    /// Returns the CPU use since `begin`.
     pub(crate) fn end(&self) -> anyhow::Result<CpuUse> {
         let now = Self::begin(&self.pids)?;
         let lasted_s = (now.at - self.at).as_secs_f64();

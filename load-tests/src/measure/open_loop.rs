@@ -142,14 +142,15 @@ where
     Ok(OpenLoopMeasurement { latencies, late, arrivals: expected })
 }
 
-/// The pacer busy-waits before each arrival only if arrivals are at least this far apart. A sleep ends about 0.1 ms
-/// late, which is a large part of the latency measured at low load.
+/// Minimum interval between arrivals at which the pacer busy-waits before each arrival. A sleep ends about 0.1 ms late,
+/// which is a large part of the latency measured at low load.
 const SPINS_FROM: Duration = Duration::from_millis(2);
 /// Duration of the pacer's spin before an arrival.
 const SPIN: Duration = Duration::from_micros(200);
-/// The pacer's minimum sleep if each lane has more than one arrival within this time, so that arrivals are batched. On
-/// a shared machine, waking four times as often, with the resulting extra calls, cost a tenth of the measured system's
-/// CPU time. Arrivals that fall due during the sleep have this delay included in their latencies.
+/// The pacer's minimum sleep at high rates, where each lane has more than one arrival within this time. It makes the
+/// pacer dispatch arrivals in batches. On a shared machine, waking four times as often, with the resulting extra calls,
+/// cost a tenth of the measured system's CPU time. The latencies of arrivals that fall due during the sleep include the
+/// delay.
 const GATHERS: Duration = Duration::from_millis(1);
 
 fn wait(until: Instant, arrivals: ArrivalSchedule) {

@@ -52,7 +52,7 @@ pub(crate) fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// Resident bytes of a process that no file backs: heap and stacks.
+/// Returns a process's anonymous resident memory, such as its heap and stacks, in bytes.
 pub(crate) fn anonymous_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "RssAnon:")
 }

@@ -1,4 +1,4 @@
-//! Samples a node under load, to find its peak use of memory and budgets.
+//! Samples a node under load, to find its peak memory use and the peak use of its log and checkpoint budgets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -31,7 +31,7 @@ impl std::fmt::Display for FigureTarget {
     }
 }
 
-/// A figure divided by its baseline or peer.
+/// The ratio of a figure to a baseline, or to the same figure of a peer system.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct BaselineRatio {
     pub(crate) of: String,
@@ -99,7 +99,7 @@ impl MeasuredFigure {
         self
     }
 
-    /// Marks the repeats as separate events, such as takeovers, rather than the same thing measured again.
+    /// Marks the repeats as separate events, such as takeovers, whose spread is expected and does not count as noise.
     pub(crate) fn varying(mut self) -> Self {
         self.varies = true;
         self

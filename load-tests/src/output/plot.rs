@@ -37,7 +37,7 @@ impl PlotSeries {
 /// A line plot.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Plot {
-    /// Name of its file, without `.svg`.
+    /// The name of the plot's file, without `.svg`.
     pub(crate) file: &'static str,
     pub(crate) title: String,
     pub(crate) x: PlotAxis,

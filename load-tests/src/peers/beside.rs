@@ -9,7 +9,7 @@ use crate::output::MeasuredFigure;
 use crate::peers::{PeerService, PeerServiceKind, PeerWriteLoad, WINDOWS};
 use crate::plan::GATEWAYS;
 
-/// A peer, with its rates for each window and repeat.
+/// A peer system, with its measured rates for each window size and repeat.
 pub(crate) struct ComparedPeer {
     pub(crate) kind: PeerServiceKind,
     peer: PeerService,
@@ -73,7 +73,8 @@ impl ComparedPeer {
         (0..WINDOWS.len()).max_by(|a, b| median(a).total_cmp(&median(b))).unwrap_or_default()
     }
 
-    /// The peer's figures for each window; the best comes last, with a note on its durability.
+    /// Returns the peer's figure for each window size. The best figure comes last, with a note on the peer's
+    /// durability.
     pub(crate) fn figures(&self, scenario: &'static str) -> Vec<MeasuredFigure> {
         let best = self.best_window();
         let operation = self.kind.operation();

@@ -1,5 +1,5 @@
-//! Durable counters in Restate and in workerd's Durable Objects, from npm. Each answers a POST with the counter's new
-//! value.
+//! Durable counters in Restate and in workerd's Durable Objects, both installed from npm. Each responds to a POST with
+//! the counter's new value.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! The services that a user would run instead, measured on the same machine in the same run.
+//! The peer systems: services that a user might run instead of Twinmesh, measured on the same machine in the same run.
 //!
 //! Each is a program from the system's packages, started on loopback with its own directory ([`process`]) and
-//! configured to be as durable as it can be. It is loaded by one client per gateway, each pipelining over one TCP
+//! configured for maximum durability. The load comes from one client per gateway, each pipelining over one TCP
 //! connection ([`pipelined`]). A program that is not installed is skipped with a note.
 
 mod beside;
@@ -53,7 +53,7 @@ pub(crate) const KINDS: [PeerServiceKind; 5] = [
 ];
 
 impl PeerServiceKind {
-    /// Name of its program.
+    /// The name of the service's executable.
     pub(crate) fn program(self) -> &'static str {
         match self {
             Self::Redis | Self::RedisHashes => "redis-server",
@@ -103,7 +103,7 @@ pub(crate) struct PeerService {
     load: PeerWriteLoad,
 }
 
-/// The write load: the same documents under as many keys as there are hot twins.
+/// A peer's write load: the documents that Twinmesh's devices report, written to one key per hot twin.
 #[derive(Clone)]
 pub(crate) struct PeerWriteLoad {
     pub(crate) documents: Arc<ReportDocuments>,

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::measure::ClosedLoopClient;
 
-/// Bytes read at a time.
+/// Minimum free buffer space for each read, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
 /// The wire protocol of a service.
@@ -34,7 +34,8 @@ pub(crate) struct PipelinedClient<P, S = TcpStream> {
 }
 
 impl<P: PipelinedProtocol> PipelinedClient<P> {
-    /// Connects, sends `greeting` if there is one, and waits for `greeted` acknowledgements.
+    /// Connects, and sends the bytes of `greeting`, if any. Then waits for the number of acknowledgements that
+    /// `greeting` specifies.
     pub(crate) async fn connect(
         addr: SocketAddr,
         protocol: P,

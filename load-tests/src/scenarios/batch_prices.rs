@@ -28,7 +28,7 @@ use crate::thin_devices::{ThinDeviceCounters, serve};
 /// The target: a change of 1,500,000 twins completes within a minute.
 const SECONDS_MAX: f64 = 60.0;
 const TWINS: u64 = 1_500_000;
-/// Maximum factor by which the background traffic's p99 latency may grow.
+/// Maximum factor by which the background traffic's p99 latency may grow during the price change.
 const P99_TIMES_MAX: f64 = 3.0;
 /// The background traffic's rate in updates per second, and its number of devices.
 const OTHER_PER_S: f64 = 200.0;

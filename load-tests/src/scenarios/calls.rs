@@ -26,14 +26,15 @@ use crate::rest::NodeRestClient;
 
 const COUNTERS_MAX: u32 = 1000;
 const CALLERS: u32 = 64;
-/// Maximum number of idempotency keys sent to the hot twin, to stay within its 16 MiB limit. Later calls have no key.
+/// Maximum number of idempotency keys sent to the hot twin, to stay within a twin's 16 MiB limit for stored keys. Later
+/// calls have no key.
 const HOT_KEYS_MAX: u64 = 150_000;
 const CALLED: &str = "export const add = ({ state }) => ({ state: state + 1, reply: state + 1 });";
 
 /// Builds a request from its serial number and the counter's number.
 type MakeRequest = Arc<dyn Fn(u64, u64) -> Request + Send + Sync>;
 
-/// A server, and the number of requests that it has answered.
+/// A server under test, and the number of requests sent to it.
 #[derive(Clone)]
 struct Target {
     addr: SocketAddr,
@@ -107,7 +108,7 @@ fn counter_count(bench: &BenchmarkContext) -> u32 {
     bench.plan.hot_per_gateway.min(COUNTERS_MAX)
 }
 
-/// A node of one build, with its counters.
+/// A Twinmesh node of one build, with the twins that act as its counters.
 struct OurNode {
     name: &'static str,
     node: NodeProcess,

@@ -41,8 +41,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut per_connection = Vec::new();
     let mut crowd = None;
     for repeat in 0..bench.plan.repeats {
-        // Start with the gateways connected or not, as the previous repeat left them, since connecting takes longer
-        // than the measurement.
+        // Measure first in the state, connected or not, in which the previous repeat left the gateways, since
+        // connecting takes longer than the measurement.
         let found_them = crowd.is_some();
         for with_them in [found_them, !found_them] {
             if with_them && crowd.is_none() {

@@ -26,7 +26,7 @@ use crate::stage::NodeWithFleet;
 const IDLE_FOR: Duration = Duration::from_secs(3);
 const IDLE_MB_MAX: f64 = 30.0;
 const GRAIN_BYTES_MAX: f64 = 1_600.0;
-/// Maximum resident memory as a multiple of the node's budget, in addition to the memory of an empty node.
+/// Limit on the growth of resident memory over that of an empty node, as a multiple of the node's memory budget.
 const BUDGET_SHARE_MAX: f64 = 1.25;
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {

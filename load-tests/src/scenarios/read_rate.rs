@@ -26,7 +26,7 @@ const CONNECTIONS: usize = 32;
 const BATCHES: [usize; 3] = [256, 64, 1];
 /// The rate of reads per second that the SDK must reach.
 const SDK_PER_S_MIN: f64 = 400_000.0;
-/// The share of bare actix-web's rate that REST must reach.
+/// Minimum REST read rate, as a fraction of the rate of bare actix-web.
 const OF_ACTIX_MIN: f64 = 0.5;
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {

@@ -17,7 +17,7 @@ use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::{NodeWithFleet, open_fleet};
 use crate::write_load::{WriteLoadMeasurement, WriteLoadSetup, write_slice, write_slice_of};
 
-/// The share of a single node's rate that three nodes must keep.
+/// Minimum throughput of three nodes, as a fraction of a single node's throughput.
 const OF_ONE_MIN: f64 = 0.35;
 /// The multiple of etcd's rate that three nodes must reach.
 const OF_ETCD_MIN: f64 = 5.0;

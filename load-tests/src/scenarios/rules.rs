@@ -24,7 +24,7 @@ use crate::write_load::{WriteLoadMeasurement, write_slice};
 const CPU_TIMES_MAX: f64 = 1.3;
 const WEBHOOK_P99_MS_MAX: f64 = 50.0;
 const LINES_PER_S_MIN: f64 = 50_000.0;
-/// Offered readings a second, capped at half of the node's throughput without a sink.
+/// Offered load in readings per second. The run caps it at half of the node's throughput without a sink.
 const READINGS_PER_S: f64 = 55_000.0;
 const ALARMS_MAX: usize = 1000;
 const ALARM_INTERVAL: Duration = Duration::from_millis(10);

@@ -22,7 +22,7 @@ const FOR_EVER: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
-    // Skip the smallest directory, which starts like an empty one.
+    // Skip the smallest data directory, with which a node starts as fast as with an empty directory.
     for registered in bench.plan.registered_large.iter().skip(1) {
         starts(bench, *registered, &documents)?;
     }

@@ -92,7 +92,7 @@ fn transfer(client: &Client, number: usize, is_contended: bool, end: Instant) ->
     Ok(committed)
 }
 
-/// A twin as a client last saw it.
+/// A twin's etag and number of units, as a client last saw them.
 struct Account {
     id: String,
     etag: String,

@@ -18,7 +18,7 @@ use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::NodeWithFleet;
 use crate::write_load::write_slice;
 
-/// Low load, updates a second.
+/// The low load, in updates per second.
 const LOW_PER_S: f64 = 200.0;
 /// Further loads, as fractions of the rate that W1 measured. The latency target applies to 0.5.
 const SHARES: [f64; 5] = [0.1, 0.25, 0.5, 0.7, 0.85];
@@ -155,7 +155,7 @@ fn figures(
     put(MeasuredFigure::new("W2", "CPU of ten gateways with the load generator, the same", "us/update", gateways_us));
     let of_floor = |figure: &dyn Fn(&WriteLatencyFloor) -> f64| floor.iter().map(figure).collect::<Vec<f64>>();
     put(MeasuredFigure::new("W2", "fdatasync of 4 KiB, p50", "ms", of_floor(&|floor| floor.syncs.ms(0.5))));
-    // A lower bound on the p99 of acks.
+    // The p99 of fdatasync is a lower bound on the p99 of ack latency.
     put(MeasuredFigure::new("W2", "fdatasync of 4 KiB, p99", "ms", of_floor(&|floor| floor.syncs.ms(0.99))));
     put(MeasuredFigure::new("W2", "QUIC round trip of 300 B, p50", "ms", of_floor(&|floor| floor.round_trip_ms)));
 

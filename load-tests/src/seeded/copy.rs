@@ -27,7 +27,7 @@ impl TwinIdTemplate {
         Self { bytes: bytes.to_vec(), places: (0..bytes.len()).filter(carries).collect() }
     }
 
-    /// The bytes with the id replaced by another of the same length.
+    /// Returns the bytes with the template twin's id replaced by `id`, which must have the same length.
     pub(crate) fn to(&mut self, id: &str) -> &[u8] {
         for place in &self.places {
             self.bytes[*place..*place + id.len()].copy_from_slice(id.as_bytes());

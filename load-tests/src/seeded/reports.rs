@@ -78,7 +78,7 @@ impl ReportBodies {
     }
 }
 
-/// Reports these twins over a stream of their own, and waits for the ack.
+/// Sends a report for each of `twins` on a new stream, and waits for the ack.
 pub(super) async fn report(
     session: &RawGatewaySession,
     bodies: &ReportBodies,
@@ -179,7 +179,7 @@ pub(crate) async fn reporters(
 }
 
 impl SeededTwinReporter {
-    /// Returns the number of reports per step.
+    /// Returns the number of reports in each step of the closed loop.
     pub(crate) const fn batch(&self) -> u64 {
         self.batch as u64
     }

@@ -17,8 +17,8 @@ use crate::bench::BenchmarkContext;
 use crate::measure::LatencyHistogram;
 use crate::output::{FigureTarget, MeasuredFigure};
 
-/// Targets for the highest and the median latency under a siege, in milliseconds. Attackers, node and clients share the
-/// machine's cores; without attackers, the latency is a few milliseconds.
+/// Targets for the maximum and the median latency during a siege, in milliseconds. They are generous because attackers,
+/// node and clients share the machine's cores; without attackers, the latency is a few milliseconds.
 const EACH_MS_MAX: f64 = 20_000.0;
 const MEDIAN_MS_MAX: f64 = 3_000.0;
 /// Minimum number of responses that each client must receive during a siege.
@@ -108,9 +108,9 @@ impl LegitimateClients {
         Ok(now.0 >= before.0 + ANSWERS_MIN && now.1 >= before.1 + ANSWERS_MIN)
     }
 
-    /// Stops both clients, and adds their figures. Set `among` if the attackers share the second client's address. Its
-    /// disconnections then have no target, since the node may close any of its connections from which it has not read a
-    /// request yet.
+    /// Stops both clients, and adds their figures. Set `among` if the attackers share the second client's address. The
+    /// number of that client's disconnections then has no target, since the node may close any connection from this
+    /// address until it has read a request on it.
     pub(super) fn end(self, bench: &mut BenchmarkContext, siege: &'static str, among: bool) -> anyhow::Result<()> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let panicked = |_| anyhow!("a client panicked");

@@ -27,7 +27,7 @@ pub(super) struct AttackerConnectCounter {
 }
 
 impl AttackerConnectCounter {
-    /// Counts this member of the crowd as connected, the first time only.
+    /// Counts this attacker as connected. Only the first call has an effect.
     pub(super) fn connected(&self) {
         if !self.before.swap(true, Ordering::Relaxed) {
             self.all.fetch_add(1, Ordering::Relaxed);

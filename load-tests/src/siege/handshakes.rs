@@ -16,7 +16,7 @@ use super::{HOSTILE, PATIENCE, SiegeSize};
 use crate::bench::BenchmarkContext;
 use crate::output::{FigureTarget, MeasuredFigure};
 
-/// Maximum number of unauthenticated connections that one host may hold: three quarters of all slots.
+/// Maximum number of unauthenticated connections that a host without sessions may hold.
 const PLACES_OF_A_HOST: usize = SOURCE_UNAUTHENTICATED;
 /// Allowance for other connections: the legitimate gateway's, that of the gateway that connects mid-siege, and
 /// connections that are being refused.

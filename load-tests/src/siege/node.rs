@@ -21,14 +21,14 @@ pub(super) struct BesiegedNode {
     pub(super) mqtt: Option<SocketAddr>,
     /// The CA certificate that gateways trust.
     pub(super) ca_pem: String,
-    /// The REST listener. Each legitimate request uses a new raw socket, so that it is comparable with the attackers'
-    /// handshakes.
+    /// The REST listener. Each legitimate request opens a new raw socket, so that it needs a handshake just as the
+    /// attackers do.
     pub(super) door: Endpoint,
     pub(super) token: String,
 }
 
 impl BesiegedNode {
-    /// Starts a node whose REST listens on loopback only.
+    /// Starts a node whose REST API listens on loopback only.
     pub(super) fn start(bench: &mut BenchmarkContext) -> anyhow::Result<Self> {
         Self::start_at(bench, [127, 0, 0, 1], None)
     }
@@ -38,7 +38,7 @@ impl BesiegedNode {
         Self::start_at(bench, [127, 0, 0, 1], Some(([127, 0, 0, 1], 0).into()))
     }
 
-    /// Starts a node whose REST listens on all addresses, and so speaks TLS.
+    /// Starts a node whose REST API listens on all addresses, and therefore uses TLS.
     pub(super) fn start_beyond_loopback(bench: &mut BenchmarkContext) -> anyhow::Result<Self> {
         Self::start_at(bench, [0, 0, 0, 0], None)
     }
@@ -63,7 +63,7 @@ impl BesiegedNode {
         Ok(Request::api(method, path, &self.token).json(body).send(self.door.connect(PATIENCE)?)?)
     }
 
-    /// Credentials of a new gateway.
+    /// Registers a new gateway, and returns its credentials.
     pub(super) fn credentials(&self, name: &str) -> anyhow::Result<Credentials> {
         let made = self.send("POST", &format!("sites/{SITE}/gateways"), &json!({ "name": name }))?;
         ensure!(made.status == 201, "a gateway is refused: {made:?}");

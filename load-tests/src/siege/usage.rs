@@ -21,7 +21,7 @@ const BESIEGED_CORES_MAX: f64 = 1.2;
 const IDLE_CORES_MAX: f64 = 0.1;
 /// Target for the time until the node is idle again, in seconds.
 const IDLE_AGAIN_S_MAX: f64 = 30.0;
-/// Duration of each idleness check: a hundred of the kernel's accounting ticks.
+/// Duration of each check of whether the node is idle: 100 of the kernel's CPU accounting ticks.
 const IDLE_CHECK_WINDOW: Duration = Duration::from_secs(1);
 
 /// Monitors a node during a siege.

@@ -23,7 +23,7 @@ pub(super) async fn age(rest: NodeRestClient, http: std::net::SocketAddr, regist
     for round in 0..ROUNDS {
         for begin in (0..registered).step_by(ITEMS as usize) {
             let twins = begin..registered.min(begin + ITEMS);
-            // Match the sizes of later changes: most set a three-digit price, and some also a page.
+            // Match the sizes of the soak's later updates: most set a three-digit `price`, and some also set `page`.
             let page = if round % 4 == 0 { format!(",\"page\":{}", round / 4 % 4) } else { String::new() };
             let desired = format!("{{\"price\":{}{page}}}", 500 + round);
             let line = |twin| format!("{{\"id\":\"{}\",\"desired\":{desired}}}", seeded_id(twin));

@@ -18,7 +18,7 @@ const OBSERVERS: u32 = 6;
 /// Ranges, in milliseconds, for how long an observer follows a stream and how long it stays disconnected.
 const FOLLOW_MS: (u64, u64) = (5_000, 30_000);
 const AWAY_MS: (u64, u64) = (100, 2_000);
-/// On one connection in this many, the observer never reads its stream.
+/// An observer leaves its stream unread on one in this many connections.
 const READS_NOTHING_OF: u32 = 6;
 /// Bytes read at a time.
 const READ_BYTES: usize = 64 * 1024;

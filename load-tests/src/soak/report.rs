@@ -14,12 +14,12 @@ use crate::cli::SoakArgs;
 use crate::machine::MachineDescription;
 use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries, print_table, render, say};
 
-/// The most that a curve may drift, in percent.
+/// Maximum drift of a sampled quantity during the soak, in percent of its early median.
 const OFF_PERCENT_MAX: f64 = 10.0;
 /// Maximum drift of the number of open files, as an absolute count. The number fluctuates as connections open and
 /// close.
 const OPEN_FILES_OFF_MAX: f64 = 40.0;
-/// Minimum fraction of the due reports that must be acked.
+/// Minimum fraction of the scheduled reports that must be acked.
 const ACKED_SHARE_MIN: f64 = 0.95;
 /// Maximum number of points in a plotted curve.
 const DRAWN_MAX: usize = 180;
@@ -40,7 +40,7 @@ struct SoakReport<'a> {
 struct ResourceCurve {
     of: &'static str,
     trend: Option<CurveTrend>,
-    /// Seconds since the start, and the value.
+    /// Pairs of the time in seconds since the start and the sampled value.
     points: Vec<(f64, f64)>,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn show(
     Ok(flat)
 }
 
-/// Adds the figures that must be flat or bounded.
+/// Adds the figures for the sampled quantities, which must stay flat or bounded.
 fn judged(bench: &mut BenchmarkContext, samples: &ResourceSamples) {
     let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let early_and_late = |trend: &CurveTrend, by: f64, unit: &str| {

@@ -1,5 +1,5 @@
-//! The run of a soak: measures the node's capacity with these clients, applies half of it for the requested time, and
-//! gives the verdict.
+//! Runs a soak: measures the node's capacity with the soak's clients, applies half of that load for the requested time,
+//! and gives the verdict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::plan::{BenchmarkPlan, DOCUMENT_BYTES};
 
 /// A report rate above any node's capacity, which keeps the node saturated.
 const TOO_MANY_PER_S: f64 = 2_000_000.0;
-/// The capacity phase lasts this fraction of the soak, within the bounds below.
+/// The capacity phase lasts for the soak's duration divided by this number, clamped to `CAPACITY_LASTS`.
 const CAPACITY_PART: u32 = 20;
 const CAPACITY_LASTS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
 
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &SoakArgs) -> anyhow::Result<bool> {
     report::show(&mut bench, args, &spell, capacity_per_s)
 }
 
-/// Returns the tiny plan for a soak of less than a minute, and otherwise the quick plan.
+/// Returns the `tiny` benchmark plan for a soak of less than a minute, and otherwise the `quick` plan.
 fn plan(args: &SoakArgs) -> BenchmarkPlan {
     let base = if args.minutes < 1.0 { BenchmarkPlan::tiny() } else { BenchmarkPlan::quick() };
     BenchmarkPlan { hot_per_gateway: args.devices, registered: args.registered, ..base }

@@ -15,7 +15,7 @@ use crate::rest::{MetricsSnapshot, NodeRestClient};
 /// Interval at which the state file's tables are measured. The samples in between repeat the last value.
 const TABLES_INTERVAL: Duration = Duration::from_secs(180);
 
-/// The sampled quantities, in this order.
+/// The sampled quantities, in the order in which a sample stores their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SampledQuantity {
     Resident,

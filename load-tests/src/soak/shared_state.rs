@@ -20,7 +20,7 @@ const TOLD_MAX: usize = 5;
 /// Counters of the clients' actions.
 #[derive(Debug, Default)]
 pub(super) struct SoakCounters {
-    /// Reports that were due.
+    /// Reports that were scheduled to be sent so far.
     pub(super) due: AtomicU64,
     /// Reports that were acked.
     pub(super) acked: AtomicU64,

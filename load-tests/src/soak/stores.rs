@@ -23,11 +23,11 @@ use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::plan::BATCH;
 use crate::stage::SITE;
 
-/// How long a visit lasts, in milliseconds.
+/// Range of a visit's duration, in milliseconds.
 const VISIT_MS: (u64, u64) = (20_000, 60_000);
 /// Range of the pause between two visits of a gateway, in milliseconds.
 const AWAY_MS: (u64, u64) = (300, 3_000);
-/// After one visit in this many, the gateway is replaced by a gateway with a new name.
+/// A gateway is replaced by a gateway with a new name after one in this many visits.
 const NEW_NAME_OF: u32 = 4;
 /// Interval at which due reports are handed out.
 const TICK: Duration = Duration::from_millis(5);
@@ -83,7 +83,7 @@ async fn pace(scene: Arc<SoakContext>, places: Arc<Vec<DueReportChannel>>, rate_
     Ok(())
 }
 
-/// A slot that successive gateways occupy.
+/// A position in the fleet, which is held by one gateway at a time and then by its replacement.
 struct GatewaySlot {
     scene: Arc<SoakContext>,
     places: Arc<Vec<DueReportChannel>>,
@@ -138,7 +138,7 @@ impl GatewaySlot {
         Ok(IntermittentGateway { credentials, outbox: self.scene.dir.join(&name), name, devices, next: 0 })
     }
 
-    /// Runs one visit of a gateway; `true` if nothing is left in its outbox.
+    /// Runs one visit of a gateway. Returns true if the gateway's outbox is empty afterwards.
     async fn visit(&self, visitor: &mut IntermittentGateway) -> anyhow::Result<bool> {
         let scene = &self.scene;
         let mut options = Options::new(scene.quic.to_string(), visitor.credentials.clone(), &visitor.outbox);

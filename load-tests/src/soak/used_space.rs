@@ -11,7 +11,7 @@ use redb::{Database, ReadableDatabase as _, ReadableTableMetadata as _, TableHan
 use rustix::process::{Pid, Signal, kill_process};
 use twin_summed_file::ChecksummedFile;
 
-/// Page cache for reading the copy, which is read once.
+/// Size of the page cache for the copy of the state file, which is read only once.
 const CACHE_BYTES: usize = 16 << 20;
 /// Minimum size in bytes for a table to be listed in the log line.
 const LOGGED_BYTES_MIN: u64 = 100_000;

@@ -2,8 +2,8 @@ use std::process::Command;
 
 use twin_visible_skip::skipped;
 
-/// Attacker counts: more than the node's limit on unauthenticated connections, but few enough handshakes to finish
-/// within seconds.
+/// Attacker counts. They exceed the node's limit on unauthenticated connections, but are small enough for the
+/// handshakes to finish within seconds.
 const ATTACKERS: &str = "1500";
 const MQTT_ATTACKERS: &str = "3000";
 const HANDSHAKES: &str = "300";

@@ -72,8 +72,8 @@ fn a_node_that_leaks_is_found() {
     let (is_flat, table, report, _) = soak(&["--minutes", "0.1", "--rate", "200", "--leak-bytes-per-s", "50000000"]);
     assert!(!is_flat, "{table}");
     assert_eq!(report["flat"], false);
-    // Even without a leak, no curve is flat in a six-second run. But only the leak adds 200 MB from the second sixth of
-    // the run to the last.
+    // A six-second run has no flat curve even without a leak, so also check the size of the rise: only the leak adds
+    // 200 MB between the second and the last sixth of the run.
     let curves = report["curves"].as_array().unwrap();
     let resident = curves.iter().find(|curve| curve["of"] == "resident bytes").unwrap();
     let trend = |name: &str| resident["trend"][name].as_f64().unwrap();

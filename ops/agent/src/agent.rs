@@ -147,7 +147,7 @@ impl Agent {
         }
     }
 
-    /// The status that the API shows.
+    /// Returns the agent's status, as the local API shows it.
     pub(crate) fn status(&self) -> Value {
         let status = self.gateway.status();
         let pending_edits = self.twins.lock().pending_edits();
@@ -240,7 +240,8 @@ impl Agent {
                     let is_restored = twin.version > 0 && twin.version.abs_diff(version) >= RESYNC_SPAN;
                     twin.vouching.lacks_values |= is_restored;
                     (twin.version, twin.desired, twin.is_withheld) = (version, desired, false);
-                    // A shelf label that was assigned to another product may have different tags too.
+                    // Fetch the twin's assignment again, since its tags may have changed too, as when a shelf label
+                    // moves to another product.
                     twin.is_assigned = false;
                     edits::refresh(&self.gateway, &change.twin, twin);
                     twins.unsaved.insert(change.twin.clone());

@@ -16,14 +16,14 @@ const SENSOR_ALARM: &str = "sensor-fault";
 
 /// Declares whether a device is reachable, and starts serving the device. Cheap to repeat. Locks the twins.
 ///
-/// A device that is offline because of its own fault, not a shared cause, may return with different values, so its
-/// desired values are compared with the device's again.
+/// A device that is offline because of its own fault, not a shared cause, may return with different values. The twin's
+/// desired values are therefore compared with the device's actual values again.
 pub(crate) fn declare(agent: &Agent, id: &TwinId, availability: Availability) -> Result<(), ReportError> {
     declare_with(agent, id, availability, true)
 }
 
 /// Like [`declare`], but if `unsettles` is false, the caller decides which desired values are compared with the
-/// device's again. This is required if several devices share the twin.
+/// device's actual values again. Pass false if several devices share the twin.
 pub(crate) fn declare_with(
     agent: &Agent,
     id: &TwinId,
@@ -68,8 +68,8 @@ pub(crate) fn follow_maps(agent: &Agent, left: Vec<TwinId>, polled: &BTreeSet<Tw
     }
 }
 
-/// Returns whether a value has expired and the cluster has not been told yet. Detaching the device then would leave the
-/// cluster with only the value's removal, and the twin would drop out of its rules.
+/// Returns whether one of the twin's values has expired and the cluster has not been told yet. If the device were
+/// detached now, the cluster would see only the value's removal, and the twin would drop out of its rules.
 pub(crate) fn has_unsent_expiry(agent: &Agent, id: &TwinId, twin: &LocalTwin) -> bool {
     twin.faults.as_ref().filter(|_| !twin.is_withheld).is_some_and(|faults| {
         faults.unknown().iter().any(|value| value.is_expired)
@@ -81,7 +81,7 @@ pub(crate) fn has_unsent_expiry(agent: &Agent, id: &TwinId, twin: &LocalTwin) ->
 pub(crate) fn serve_again(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
     let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.is_unmapped) else { return };
     twin.is_unmapped = false;
-    // In a conflict, attaching would take the device from the other gateway.
+    // Do not attach a device that is in conflict, since that would take it from the other gateway.
     if !twin.is_deleted()
         && !matches!(agent.gateway.link(id), TwinLink::Conflict { .. })
         && let Err(error) = agent.gateway.attach(id)
@@ -122,7 +122,7 @@ pub(crate) fn stored(twin: &LocalTwin) -> Availability {
 /// Restores the availability declarations of devices that were offline, polled or renamed when the agent stopped.
 pub(crate) fn resume(agent: &Agent) -> Result<(), ReportError> {
     let twins = agent.twins.lock();
-    // Declaring a lease would resume serving a device that has left the maps.
+    // Skip devices that were removed from the maps, since declaring a lease would resume serving them.
     let is_polled = |twin: &LocalTwin| twin.lease.is_some() && !twin.is_unmapped;
     let mut declared =
         twins.by_id.iter().filter(|(_, twin)| twin.offline.is_some() || is_polled(twin) || twin.renamed_to.is_some());
@@ -141,7 +141,7 @@ fn review_leases(agent: &Agent) {
     }
 }
 
-/// Declares unknown values, raises and clears their alarms, and notes lapsed leases. Never returns.
+/// Periodically declares unknown values, raises and clears their alarms, and records expired leases. Never returns.
 pub(crate) async fn watch_faults(agent: Arc<Agent>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -27,12 +27,12 @@ use crate::limits::{
 };
 use crate::twins::{LocalTwins, Object, twin_value};
 
-/// The name of the self-test check, which exists only while it fails.
+/// The name of the self-test check for behaviours. The check is listed only while it fails.
 const CHECK: &str = "behaviours";
 
 type Caller = oneshot::Sender<Result<Called, Refusal>>;
 
-/// A call's response, which must wait until the twins are saved.
+/// A call's response, which must not be sent until the twins are saved.
 pub(crate) struct Called {
     pub(crate) response: CallResponse,
     /// Whether the response was replayed from an earlier attempt with the same idempotency key.
@@ -44,8 +44,8 @@ pub(crate) struct Behaviours {
     pub(crate) code: CodeCache,
     /// Lock order: acquire after the lock on the twins.
     causes: Mutex<Causes>,
-    /// Causes for devices whose behaviour is not known yet; `None` if the site runs nothing in the store. Lock order:
-    /// acquire after the lock on the twins.
+    /// Causes for devices whose behaviour is not known yet; `None` if the revision in `SiteTerms` is zero, since no
+    /// behaviour then runs on the box. Lock order: acquire after the lock on the twins.
     early: Mutex<Option<Causes>>,
     has_causes: Notify,
     /// Limits the method invocations in flight: each holds a permit until it has an outcome.

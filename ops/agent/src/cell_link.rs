@@ -180,7 +180,8 @@ fn take_verdicts(agent: &Agent, edits: Vec<(TwinId, Edit)>, verdicts: Vec<Option
     }
 }
 
-/// Returns whether the twin has an active store rule or a behaviour's alarm, whose alarm or value the cell must keep.
+/// Returns whether the twin has an active store rule, or an alarm opened by its behaviour. The cell must then keep the
+/// resulting alarm or value.
 fn is_alarming(twin: &LocalTwin) -> bool {
     twin.store.rules().any(|run| run.is_active) || twin.store.behaviour().is_some_and(BehaviourRun::has_alarm)
 }

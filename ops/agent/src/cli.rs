@@ -25,20 +25,20 @@ pub(crate) enum Command {
     /// Block or unblock a handheld terminal's access token on the running agent.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Verify and install one file for the agent, which is connected to standard input and output. For the unit
-    /// twin-agent-install.
+    /// Verify and install one file for the agent, which is connected to standard input and output. Run by the systemd
+    /// unit twin-agent-install.
     #[command(hide = true)]
     Install {
-        /// The file of installers.
+        /// The TOML file that defines the installers.
         installers: PathBuf,
-        /// A directory for the copy of the file, to which the agent has no access.
+        /// A directory that the agent cannot access. The file to install is copied into it.
         directory: PathBuf,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Refuse a token on this box, also while it is offline. Revoke the token in the cluster too.
+    /// Refuse a token on this box, even while the box is offline. You should also revoke the token in the cluster.
     Block(TokenArgs),
     /// Accept a blocked token again.
     Unblock(TokenArgs),
@@ -82,7 +82,7 @@ impl LocalArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// Gateway addresses of the nodes, such as n1:8443,n2:8443.
+    /// The addresses at which the nodes accept gateways, such as n1:8443,n2:8443.
     #[arg(long, env = "TWIN_AGENT_NODES", value_name = "HOST:PORT", required = true)]
     pub(crate) nodes: Option<String>,
     /// The credentials file that `twinctl gateway add` wrote.
@@ -92,9 +92,9 @@ pub(crate) struct RunArgs {
     pub(crate) fleet: FleetArgs,
     #[command(flatten)]
     pub(crate) local: LocalArgs,
-    /// The store's MQTT broker: `mqtt://[USER:PASSWORD@]HOST[:PORT]`, or for TLS the same with `mqtts` and `?ca=FILE`,
-    /// the certificate of the CA or of a self-signed broker. The box's clock must be within that certificate's
-    /// validity.
+    /// The store's MQTT broker: `mqtt://[USER:PASSWORD@]HOST[:PORT]`. For TLS, use `mqtts` and append `?ca=FILE`, where
+    /// FILE is the certificate of the CA or of a self-signed broker. The box's clock must be within that certificate's
+    /// validity period.
     #[arg(long, env = "TWIN_AGENT_BROKER", value_name = "URL", hide_env_values = true)]
     pub(crate) broker: Option<String>,
     /// Allowlist of the Modbus buses that the agent may connect to, such as tcp://meter.lan:502,rtu:ttyUSB0. None by
@@ -109,9 +109,9 @@ pub(crate) struct RunArgs {
     /// default.
     #[arg(long, env = "TWIN_AGENT_HANDHELDS", value_name = "HOST:PORT")]
     pub(crate) handhelds: Option<String>,
-    /// Where to listen for the store's other gateways, to share one uplink. `auto`: on port 8445 of the private LAN
-    /// address, for that subnet, and only if the site has `--uplink one`. `interface:NAME`: the same on that interface.
-    /// `HOST:PORT`: always, for any peer. "": no sharing.
+    /// Where to listen for the store's other gateways, so that they can share one uplink. `auto` listens on port 8445
+    /// of the private LAN address, for peers in that subnet, and only if the site has `--uplink one`. `interface:NAME`
+    /// does the same on the named interface. `HOST:PORT` always listens, for any peer. "" disables sharing.
     #[arg(long, env = "TWIN_AGENT_LAN", value_name = "ADDRESS", default_value = "auto")]
     pub(crate) lan: String,
     /// The proxy for all connections to the nodes: `http://[USER:PASSWORD@]HOST:PORT`. None by default.
@@ -119,15 +119,15 @@ pub(crate) struct RunArgs {
     pub(crate) http_proxy: Option<String>,
     #[command(flatten)]
     pub(crate) content: ContentArgs,
-    /// The TOML file of installers: the commands that install signed content, and the key for updates of the agent.
-    /// None by default.
+    /// The TOML file that defines the installers (the commands that install signed content) and the signing key for
+    /// updates of the agent. None by default.
     #[arg(long, env = "TWIN_AGENT_INSTALLERS", value_name = "FILE")]
     pub(crate) installers: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ContentArgs {
-    /// Serve cached content files to the store's devices and other gateways at this address, over HTTP; "" for no
+    /// Serve cached content files over HTTP at this address, to the store's devices and other gateways. "" disables the
     /// server.
     #[arg(
         long = "content-listen",
@@ -156,10 +156,10 @@ pub(crate) struct FleetArgs {
     /// used.
     #[arg(long, env = "TWIN_AGENT_INVITATION", value_name = "FILE")]
     pub(crate) invitation: Option<PathBuf>,
-    /// The box's serial number, in place of --serial-file.
+    /// The box's serial number. Overrides --serial-file.
     #[arg(long, env = "TWIN_AGENT_SERIAL")]
     pub(crate) serial: Option<String>,
-    /// The file that has the box's serial number.
+    /// The file that contains the box's serial number.
     #[arg(
         long,
         env = "TWIN_AGENT_SERIAL_FILE",
@@ -183,7 +183,7 @@ pub(crate) struct TryArgs {
     /// The site id that replaces the placeholder {site} in twin ids.
     #[arg(long, default_value = "site")]
     pub(crate) site: String,
-    /// How long to listen to the broker.
+    /// How long to listen to the MQTT broker, in seconds.
     #[arg(long, default_value_t = 10)]
     pub(crate) seconds: u32,
 }

@@ -15,7 +15,7 @@ pub(crate) struct Contents {
     pub(crate) keys: BTreeMap<String, SigningKey>,
 }
 
-/// The validated content flags.
+/// The validated values of the `--content-*` flags.
 pub(crate) struct ContentSettings {
     options: ContentOptions,
     keys: BTreeMap<String, SigningKey>,

@@ -23,7 +23,7 @@ use crate::twins::{LocalTwin, LocalTwins};
 /// The state of the polls in one session.
 #[derive(Default)]
 struct SessionPolls {
-    /// The site's count of created twins at the last poll; `None` until a poll has been answered.
+    /// The node's counter of twin creations in the site, as of the last poll; `None` until a poll has been answered.
     creations: Option<u64>,
     /// Whether the node may have sent deletions that this box has not received.
     has_gap: bool,
@@ -81,7 +81,7 @@ impl SessionPolls {
         Ok(())
     }
 
-    /// Withholds the deleted twins, and selects the twins to check.
+    /// Withholds the local copies of the deleted twins, and selects the twins whose existence must be checked.
     fn take_deletions(&mut self, agent: &Agent, deleted: Option<Vec<TwinId>>, creations: u64, had_gap: bool) {
         let mut twins = agent.twins.lock();
         let before = self.creations.replace(creations);
@@ -109,7 +109,8 @@ impl SessionPolls {
             return;
         }
 
-        // A twin that went to another site while the box was offline is never attached in the new session.
+        // Check unattached twins too: a twin that moved to another site while the box was offline never attaches in the
+        // new session.
         let is_unconfirmed = |id: &TwinId| checks_pending && agent.gateway.link(id) == TwinLink::Pending;
         let needs_check =
             |id: &TwinId, twin: &LocalTwin| twin.is_deleted() || twin.version > 0 && (has_gap || is_unconfirmed(id));
@@ -131,7 +132,7 @@ fn take_presence(agent: &Agent, twins: &mut LocalTwins, id: &TwinId, presence: T
     let link = agent.gateway.link(id);
     let is_attached = matches!(link, TwinLink::Attached(_));
     match presence {
-        // A device that has reported since the deletion keeps trying to attach.
+        // Do not detach the device again: if it has reported since the deletion, it keeps trying to attach.
         TwinPresence::Absent if twin.is_deleted() && !is_attached => {}
         TwinPresence::Absent => withhold(agent, twins, id),
         TwinPresence::Present { version, is_served } if twin.is_deleted() || is_attached && !is_served => {
@@ -141,7 +142,7 @@ fn take_presence(agent: &Agent, twins: &mut LocalTwins, id: &TwinId, presence: T
                 // The attachment was to the twin's previous incarnation.
                 agent.gateway.detach(id);
             }
-            // In a conflict, attaching would take the device from the other gateway.
+            // Do not attach a device that is in conflict, since that would take it from the other gateway.
             if !matches!(link, TwinLink::Conflict { .. })
                 && let Err(error) = agent.gateway.attach(id)
             {

@@ -70,7 +70,7 @@ pub(crate) fn track_revocation(agent: &Agent) -> bool {
 pub(crate) fn refresh(gateway: &Gateway, id: &TwinId, twin: &mut LocalTwin) -> bool {
     let has_changed = twin.refresh();
     let answers = twin.store.queue.release_answers();
-    // Sending an answer would attach the device, and so recreate a deleted twin.
+    // Send no answers for an obsolete twin: sending would attach the device, and so recreate a deleted twin.
     if !twin.is_obsolete() {
         send_soon(gateway, id, answers);
     }
@@ -141,10 +141,10 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
     });
 }
 
-/// Evaluates the rules of the twins that have reported.
+/// Evaluates the store rules of the twins in `reports`.
 ///
-/// If the outbox has not accepted the reports (`are_taken` is false), they will be retried. Then only their last values
-/// are evaluated, at the next tick, so that a retry does not fire a rule again.
+/// If the outbox has not accepted the reports (`are_taken` is false), the reports will be retried. In that case only
+/// their last values are evaluated, at the next tick, so that a retry does not fire a rule again.
 pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, ReportPatch)], are_taken: bool) {
     let LocalTwins { by_id, site, unsaved, .. } = twins;
     for (id, patch) in
@@ -173,8 +173,8 @@ pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, Re
     }
 }
 
-/// Returns whether a possibly stale reading may end a store rule. As in the cell, a reading whose timestamp was
-/// replaced by its arrival time (`Redated`) may do so only after a delay.
+/// Returns whether a possibly stale reading may deactivate an active store rule. As in the cell, a reading whose
+/// timestamp was replaced by its arrival time (`Redated`) may do so only after a delay.
 fn may_end_rule(twin: &mut LocalTwin, patch: &ReportPatch, now: WallTime) -> bool {
     let since = *twin.recovering_since.get_or_insert(now);
     let has_waited = patch.origin != ReportOrigin::Redated || since <= now.minus_ms(DOUBTFUL_RECOVERY_MS);

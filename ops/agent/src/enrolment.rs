@@ -136,7 +136,8 @@ impl KeptMaps {
         }
     }
 
-    /// Returns whether the running maps should be kept instead of this version of `desired`.
+    /// Returns whether the running maps should be kept, instead of being replaced by the maps in this version of
+    /// `desired`.
     pub(crate) fn overrides(&self, is_empty: bool, version: u64) -> bool {
         let Ok(forgotten_at) = std::fs::read_to_string(&self.0) else { return false };
         if !is_empty && forgotten_at != version.to_string() {

@@ -46,7 +46,7 @@ pub(crate) struct ExternalDrivers {
 /// The programs' answers to their maps.
 pub(crate) struct MapAnswers {
     pub(crate) rejections: Vec<DeviceAnswer>,
-    /// Every program has answered.
+    /// Whether every program has answered.
     pub(crate) is_complete: bool,
 }
 

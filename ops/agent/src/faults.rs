@@ -25,8 +25,8 @@ struct Fault {
     /// When the fault began, in this run of the agent.
     #[serde(skip)]
     since: Option<Instant>,
-    /// Since when the property has been valid again. The fault is kept for a while if the property fails too often to
-    /// be trusted.
+    /// The time since which the property has been valid again. If the property fails too often to be trusted, the fault
+    /// is kept for a while after that time.
     #[serde(skip)]
     valid_since: Option<Instant>,
 }
@@ -45,7 +45,8 @@ pub(crate) struct Faults {
     by_pointer: BTreeMap<String, Fault>,
     /// Whether the `sensor-fault` alarm is open.
     pub(crate) is_raised: bool,
-    /// A faulty property has left the maps while the alarm was open, so clearing the alarm is not a recovery.
+    /// Whether a faulty property was removed from the maps while the alarm was open. If so, clearing the alarm does not
+    /// count as a recovery.
     pub(crate) has_unmapped: bool,
     /// The number of faults that began in quick succession, and when the latest began.
     #[serde(skip)]
@@ -84,7 +85,8 @@ impl Faults {
         );
     }
 
-    /// Records that a property's value has expired. An ongoing fault remains a fault.
+    /// Records that a property's value has expired. If the property already has a fault, that fault is not marked as a
+    /// mere expiry.
     pub(crate) fn expired(&mut self, path: &Path, reason: &str) {
         let new =
             Fault { reason: shortened(reason), was_valid: true, is_expired: true, since: None, valid_since: None };
@@ -92,7 +94,7 @@ impl Faults {
         self.is_declared = false;
     }
 
-    /// Forgets the expired properties that nothing reads any more.
+    /// Forgets the expired properties that are not in `read`, the paths that a rule or a series still reads.
     pub(crate) fn retain_expired(&mut self, read: &[Path]) {
         let before = self.by_pointer.len();
         self.by_pointer
@@ -139,7 +141,7 @@ impl Faults {
         })
     }
 
-    /// Returns the unknown values to declare.
+    /// Returns the unknown values to declare to the gateway.
     pub(crate) fn unknown(&self) -> Vec<UnknownValue> {
         let unknown = self.by_pointer.iter().filter_map(|(pointer, fault)| {
             let path = Path::from_pointer(pointer).ok().filter(is_declarable)?;

@@ -16,14 +16,14 @@ struct HealthState {
     checks: BTreeMap<String, Option<Result<(), String>>>,
     /// The names of the checks whose failure makes devices offline, and so is not a fault of the box.
     of_devices: BTreeSet<String>,
-    /// The devices with invalid values, each with the first reason.
+    /// The devices with invalid values, each with the reason for its first invalid value.
     sensor_faults: Vec<SensorFault>,
     unreadable: u64,
     /// The latest sources of unreadable values, each with its reason.
     latest: VecDeque<(String, String)>,
 }
 
-/// A device with invalid values, as a failed check.
+/// A device with invalid values, represented as a failed check of the self-test.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SensorFault {
     pub(crate) check: String,
@@ -82,7 +82,8 @@ impl Health {
         }
     }
 
-    /// Counts a payload or register that gave no value. Logs the source only if it is not among the recent sources.
+    /// Counts a payload or register from which no value could be read. Logs the source only if it is not among the
+    /// recent sources.
     pub(crate) fn unreadable(&self, source: &str, reason: &str) {
         let source = shortened(source);
         let reason = shortened(reason);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// Largest request body: a thousand reports of a kilobyte.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;
-/// Largest response that `twin-agent status` reads: far more than the status of a box with the most devices.
+/// Largest response that `twin-agent status` reads. Far larger than the status of a box that serves the maximum number
+/// of devices.
 pub(crate) const STATUS_BYTES_MAX: usize = 16 << 20;
 /// Longest wait for a request's head or body.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +32,8 @@ pub(crate) const REPORTED_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of twins saved in one commit, since their rows are buffered in memory. Does not apply if the site's
 /// settings have changed too.
 pub(crate) const SAVE_TWINS_MAX: usize = 1024;
-/// Interval at which `reported` is saved. It is only a cache, and flash wears out.
+/// Interval at which the local copies of `reported` are saved. The interval is long because they are only a cache, and
+/// flash wears out.
 pub(crate) const SAVE_REPORTED_EVERY: Duration = Duration::from_secs(600);
 /// Maximum number of refused devices that the box tracks. A limit is needed because a radio receiver also hears the
 /// neighbours' devices.
@@ -56,8 +58,8 @@ pub(crate) const RULES_TICK: Duration = Duration::from_millis(250);
 /// Interval between requests that ask the cell which values of a page of twins are monitored. Also the delay before the
 /// first pass over the twins.
 pub(crate) const MONITORED_PAGE_EVERY: Duration = Duration::from_secs(2);
-/// Maximum pause between two passes that ask for all twins' monitored values; the pause doubles until it reaches this.
-/// Five million twins then cost a cluster 1,400 reads a second.
+/// Maximum pause between two passes that query the monitored values of all twins. The pause doubles until it reaches
+/// this limit, at which five million twins cost a cluster 1,400 reads a second.
 pub(crate) const MONITORED_PASS_EVERY_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which the box asks the cell for new site settings, tokens and rules, and for the assignments of a page
 /// of its twins.
@@ -76,12 +78,12 @@ pub(crate) const VERDICT_WAIT: Duration = Duration::from_secs(3);
 /// Number of pending edits at which the box refuses new edits from people and programs: two for each of 5,000 labels.
 pub(crate) const PENDING_EDITS_MAX: usize = 10_000;
 /// Number of pending edits at which behaviours may queue no further alarms, events and messages. The remaining capacity
-/// is reserved for people.
+/// is reserved for people's edits.
 pub(crate) const PENDING_EFFECTS_MAX: usize = PENDING_EDITS_MAX / 2;
 /// Number of edits by behaviours after which the twins are saved, even if more causes are queued. Only saved edits can
 /// be shown or merged.
 pub(crate) const UNSAVED_TURNS_MAX: usize = 8;
-/// Memory that a queued cause of a behaviour counts for, excluding its payload.
+/// Bytes that each queued cause of a behaviour is charged against the queue's limits, in addition to its payload.
 pub(crate) const CAUSE_BYTES: usize = 128;
 /// Size of the cause queue at which each twin's further reports are merged into one turn. A queue of this size takes a
 /// few seconds to process.
@@ -96,7 +98,7 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum total size of the causes that wait until their devices' behaviours are known. Fits the first reports of a
 /// few thousand devices.
 pub(crate) const EARLY_CAUSES_BYTES_MAX: usize = 1 << 20;
-/// Largest body of an edit: room for the largest edit with white space.
+/// Largest request body of an edit. Leaves room for whitespace in an edit of the maximum size.
 pub(crate) const EDIT_BODY_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of handheld connections, each for one request. Further connections wait until one closes.
 pub(crate) const HANDHELD_CONNECTIONS_MAX: usize = 64;
@@ -118,7 +120,7 @@ pub(crate) const BOX_FAILURES_MAX: usize = 4;
 pub(crate) const MESSAGE_CHARS_MAX: usize = 200;
 /// Minimum interval between two reports of the box's status if only its counters have changed.
 pub(crate) const COUNTERS_EVERY: Duration = Duration::from_secs(60);
-/// Free disk space below which the self-test fails: the outbox's default cap.
+/// Free disk space below which the self-test fails. Equals the outbox's default size limit.
 pub(crate) const DISK_FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Time after which an invalid value raises an alarm. A defrost or a controller restart can cause shorter faults.
@@ -130,7 +132,7 @@ pub(crate) const SHORT_FAULTS_GAP: Duration = Duration::from_secs(600);
 /// Time for which the values of a device with repeated short faults must be valid before its alarm clears.
 pub(crate) const SHORT_FAULTS_HOLD: Duration = Duration::from_secs(60);
 
-/// Largest maps file for `try`. A twin's `desired` holds far less.
+/// Largest maps file that `twin-agent try` reads. A twin's `desired` holds far less.
 pub(crate) const MAPS_BYTES_MAX: u64 = 1 << 20;
 /// Number of failed writes of one value after which the value is rejected.
 pub(crate) const WRITE_FAILURES_MAX: u8 = 3;
@@ -167,9 +169,8 @@ pub(crate) const MODBUS_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const MODBUS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Unanswered requests in a row after which a unit is offline: three polls, each with one retry.
 pub(crate) const MODBUS_MISSES_MAX: u32 = 6;
-/// When new maps fail their trial because of a device, the time for which that device must also fail under the running
-/// maps before the new maps are tried again. The delay is needed because the device's lease may have expired during the
-/// trial.
+/// Delay before new maps are tried again after a device failed their trial: the device must fail under the running maps
+/// too for this long. The delay is needed because the device's lease may have expired during the trial.
 pub(crate) const MODBUS_RETRIAL_AFTER: Duration = Duration::from_secs(30);
 /// Maximum retry delay after a failed poll, so that a dead unit with a long poll interval is detected as fast as other
 /// units.
@@ -177,9 +178,10 @@ pub(crate) const MODBUS_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Time for which a unit may answer "busy" before its values are unknown. Saving settings or restarting takes a few
 /// seconds.
 pub(crate) const MODBUS_BUSY_MAX: Duration = Duration::from_secs(30);
-/// Interval at which a refused or ignored register is retried.
+/// Interval at which a register is polled again if its unit refuses or ignores reads of it.
 pub(crate) const MODBUS_BAD_REGISTER_EVERY: Duration = Duration::from_secs(60);
-/// Time after which split blocks are joined again, so that transient faults do not slow a bus permanently.
+/// Time after which register blocks that were split are joined again, so that transient faults do not slow a bus
+/// permanently.
 pub(crate) const MODBUS_REJOIN_AFTER: Duration = Duration::from_secs(3600);
 /// Delay after opening an RTU line, so that stale responses that a bridge has buffered, or that are in flight, arrive
 /// before the first request.
@@ -220,8 +222,8 @@ pub(crate) const MQTT_BRIDGE_START_MAX: Duration = Duration::from_secs(60);
 pub(crate) const MQTT_BRIDGE_REFRESH: Duration = Duration::from_secs(10);
 /// Maximum number of bridges whose state is kept. A store has one bridge per radio.
 pub(crate) const MQTT_BRIDGES_MAX: usize = 64;
-/// Maximum number of notices and retained messages that wait until their device has a twin. A new box receives a whole
-/// store's messages at once.
+/// Maximum number of availability notices and retained messages that wait until their device has a twin. A new box
+/// receives a whole store's messages at once.
 pub(crate) const MQTT_WAITING_MAX: usize = 4096;
 /// Maximum number of topic levels that a name placeholder at the start of a topic can match. Each number of levels
 /// needs its own subscription.
@@ -244,7 +246,7 @@ pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Time that the root unit gets in addition to the command's timeout, to copy and verify the file.
 pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_secs(15 * 60);
-/// Maximum size of a content, and so of a file that the root unit accepts.
+/// Maximum size of a content file, and therefore of a file that the root unit accepts.
 pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
 /// Number of trailing characters of a command's output that fit into a rejection, beside the exit status.
 pub(crate) const OUTPUT_END_CHARS: usize = 140;
@@ -252,7 +254,8 @@ pub(crate) const OUTPUT_END_CHARS: usize = 140;
 pub(crate) const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// Number of trailing bytes that are kept when the output file is full.
 pub(crate) const OUTPUT_KEPT_BYTES: u64 = 64 << 10;
-/// Longest wait for the end of a failed command's output, whose pipe a service may keep open.
+/// Longest wait for the end of a failed command's output. A service that the command has started may keep the pipe
+/// open.
 pub(crate) const OUTPUT_WAIT: Duration = Duration::from_secs(5);
 /// Maximum length of a file name on Linux.
 pub(crate) const FILE_NAME_BYTES_MAX: usize = 255;
@@ -262,7 +265,7 @@ pub(crate) const STOP_EXTENSION: Duration = Duration::from_secs(90);
 /// Interval at which the agent retries topic filters that the broker has refused.
 pub(crate) const MQTT_RESUBSCRIBE: Duration = Duration::from_secs(30);
 
-/// Maximum number of tracked devices that have sent only events and are not served yet, while the node has not answered
+/// Maximum number of unserved devices that have sent only events, and that the box tracks until the node has answered
 /// those events. A device that does not fit is added when it next sends an event.
 pub(crate) const EVENT_SENDERS_MAX: usize = 1024;
 

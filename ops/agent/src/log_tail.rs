@@ -50,7 +50,7 @@ impl LogTail {
     }
 }
 
-/// The newest requested lines that fit into one answer, oldest first.
+/// Returns the newest of the requested log lines that fit into one response, oldest first.
 pub(crate) fn page(request: &LogRequest) -> Value {
     TAIL.lock().page(request)
 }

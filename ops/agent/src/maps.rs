@@ -20,7 +20,7 @@ pub(crate) struct LocalPermissions {
     pub(crate) has_broker: bool,
 }
 
-/// Maps that were validated as a whole.
+/// Maps that have been parsed and validated together.
 #[derive(Debug, Default)]
 pub(crate) struct Maps {
     pub(crate) buses: Vec<Bus>,
@@ -45,7 +45,7 @@ impl Maps {
         Ok(maps)
     }
 
-    /// Like [`Self::parse`], without the checks that maps accepted by an earlier release may fail.
+    /// Like [`Self::parse`], but skips newer checks, which maps that an earlier release accepted may fail.
     pub(crate) fn parse_stored(desired: &Object, site: &str) -> Result<Self, String> {
         let body: MapsBody = member("maps", desired.clone().into())?;
         let rules = body

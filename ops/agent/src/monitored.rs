@@ -1,8 +1,8 @@
 //! Asks the cell, a page of twins at a time, which values of each device are monitored: read by a rule or a series.
 //!
-//! Monitored values expire, are reported again for polled devices, and are the last to be merged in a full outbox. The
-//! box asks when a device gains a property and when definitions change. The box is not notified of changed tags, so it
-//! also polls.
+//! Monitored values are treated specially: they expire, are reported again for polled devices, and are the last to be
+//! merged in a full outbox. The box asks when a device gains a property and when definitions change. The box is not
+//! notified of changed tags, so it also polls.
 
 use std::sync::Arc;
 

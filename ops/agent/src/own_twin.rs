@@ -35,7 +35,7 @@ pub(crate) struct Drivers {
 }
 
 impl Drivers {
-    /// Starts the drivers of the last good maps.
+    /// Starts the drivers with the last accepted maps.
     pub(crate) async fn start(
         agent: Arc<Agent>,
         permissions: LocalPermissions,
@@ -100,8 +100,8 @@ impl Drivers {
         }
     }
 
-    /// Reports the active maps. Unless a rejected property is set again, only this report clears its rejection. Returns
-    /// whether the maps fit into `reported`.
+    /// Reports the active maps, and returns whether they fit into `reported`. Only this report clears the rejection of
+    /// a property that has not been set again.
     async fn report_maps(&self) -> bool {
         let mut running = self.maps.clone();
         running.extend(self.agent.drivers.running());
@@ -191,8 +191,8 @@ fn members(value: &Value) -> usize {
     }
 }
 
-/// Records the `new` latest dead letters: messages that the node has refused permanently. Clears the twin's cached
-/// `reported`, which may hold the refused values.
+/// Records the latest `new` dead letters (messages that the node has refused permanently) as unreadable. For a refused
+/// report, also clears the twin's cached `reported`, which may hold the refused values.
 fn note_dead_letters(agent: &Agent, new: u64) {
     for letter in agent.gateway.dead_letters().iter().rev().take(usize::try_from(new).unwrap_or(usize::MAX)) {
         agent.health.unreadable(letter.twin.as_str(), &format!("refused by the node: {}", letter.message));

@@ -24,7 +24,7 @@ pub(crate) struct Settled {
     /// cut may have reset the device too.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     boot: String,
-    /// The twin was stored by a release that kept no settled values.
+    /// Whether the twin was stored by a release that kept no settled values.
     #[serde(skip)]
     is_upgraded: bool,
 }

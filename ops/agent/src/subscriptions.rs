@@ -104,7 +104,8 @@ impl Subscriptions {
     }
 }
 
-/// Forgets a call when its caller stops waiting, so that a stalled program does not carry it out much later.
+/// A guard that removes a method call when its caller stops waiting, so that a stalled program does not execute the
+/// call much later.
 struct OpenCall {
     id: u64,
     subscriptions: Arc<Subscriptions>,

@@ -69,8 +69,8 @@ impl LocalTwin {
         })
     }
 
-    /// Extends a current report to remove the monitored numbers that were not reported within the time that `within`
-    /// returns. Nothing expires for a polled device, since a poll confirms all values.
+    /// Extends a current report so that it removes each monitored number that was not reported within its time limit,
+    /// which `within` returns. Nothing expires for a polled device, since a poll confirms all values.
     pub(crate) fn expire<'a>(&mut self, patch: &mut ReportPatch, within: impl Fn(&Path) -> Option<&'a Within>) {
         let Some(Tracking { freshness, monitored, listened_ms, .. }) = self.tracking.as_deref_mut() else { return };
         for path in monitored.paths.iter().filter(|_| monitored.expire && self.lease.is_none()) {

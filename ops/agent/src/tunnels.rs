@@ -46,7 +46,7 @@ struct Connection {
 struct Tunnel {
     connection: Arc<Connection>,
     called_at: Instant,
-    /// When bytes last passed, in either direction.
+    /// When data was last transferred, in either direction.
     used_at: Instant,
 }
 

@@ -37,7 +37,8 @@ impl TwinReader {
         subscriber
     }
 
-    /// A twin's `desired` with its edits, and its revision, if the device should follow it.
+    /// Returns a twin's `desired` with the local edits applied, and its revision. Returns `None` if the device should
+    /// not follow this `desired`.
     pub(crate) fn desired(&self, id: &TwinId) -> Option<(Object, u64)> {
         self.twins.lock().by_id.get(id).and_then(|twin| Some((twin.current_desired()?.clone(), twin.revision())))
     }

@@ -38,8 +38,8 @@ pub(crate) struct LocalTwin {
     /// the node refuses.
     #[serde(default = "requested_before_upgrade")]
     pub(crate) is_requested: bool,
-    /// The device has left the maps, and is not served until a driver or a program reports or declares something for
-    /// it.
+    /// Whether the device was removed from the maps. Such a device is not served until a driver or a program sends a
+    /// report or a declaration for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unmapped: bool,
     /// A cache of the values reported through this box.
@@ -47,7 +47,8 @@ pub(crate) struct LocalTwin {
     /// For each MQTT topic pattern, the placeholder values in the device's messages.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topics: BTreeMap<String, Placeholders>,
-    /// A rule or a series in the cluster reads the device's values, so a full outbox merges its reports last.
+    /// Whether a rule or a series in the cluster reads the device's values. If so, a full outbox merges the device's
+    /// reports last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_monitored: bool,
     /// Set while an MQTT map covers the device.
@@ -55,7 +56,7 @@ pub(crate) struct LocalTwin {
     pub(crate) mqtt: Option<Box<crate::mqtt::Device>>,
     /// The twin's edits and store rules.
     pub(crate) store: StoreTwin,
-    /// The desired values that drivers need not write.
+    /// The desired values that the device has already accepted or rejected, and that drivers therefore need not write.
     #[serde(default = "Settled::upgraded")]
     pub(crate) settled: Settled,
     /// The cause and the reason, while the device is declared offline.
@@ -94,14 +95,14 @@ pub(crate) struct LocalTwin {
     /// Whether no store rule was active when the current sequence of possibly stale readings (see `doubts`) began.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_doubtful_start: bool,
-    /// The time since which possibly stale readings would have ended a store rule. Used to delay that end for `Redated`
-    /// readings.
+    /// The time since which possibly stale readings would have deactivated a store rule. Used to delay the deactivation
+    /// for `Redated` readings.
     #[serde(skip)]
     pub(crate) recovering_since: Option<WallTime>,
     /// `desired` with the local edits applied; `None` if there are no edits.
     #[serde(skip)]
     shown: Option<Object>,
-    /// The assignment in `store` is current, and need not be fetched.
+    /// Whether the assignment in `store` (the definitions that select this twin) is current, and need not be fetched.
     #[serde(skip)]
     pub(crate) is_assigned: bool,
     /// Whether the device has reported since the agent started.
@@ -137,7 +138,7 @@ impl LocalTwin {
             .then_some(self.shown.as_ref().unwrap_or(&self.desired))
     }
 
-    /// Prepares a twin that was read from the file.
+    /// Restores the in-memory state of a twin that was read from the file.
     pub(crate) fn resume(&mut self, has_drivers: bool) {
         self.store.resume();
         self.mark_reported_stale();
@@ -158,8 +159,8 @@ impl LocalTwin {
         live.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    /// Returns whether a current report could be stale: its source's clock was set back, or it is old and no newer time
-    /// is known.
+    /// Returns whether a current report could be stale: its source's clock was set back, or it has an old timestamp and
+    /// no newer timestamp is known for the device.
     pub(crate) fn doubts(&self, patch: &ReportPatch) -> bool {
         let is_old = |at| self.live_at == WallTime::default() && self.first_old_at.is_none_or(|first| at < first);
         patch.origin == ReportOrigin::Redated || patch.measured_at.is_some_and(is_old)
@@ -192,7 +193,7 @@ pub(crate) struct LocalTwins {
     pub(crate) by_id: HashMap<TwinId, Box<LocalTwin>>,
     /// Twins that must be written to the file, or deleted from it, by the next save.
     pub(crate) unsaved: HashSet<TwinId>,
-    /// Twins whose `reported` is saved at the next interval.
+    /// Twins whose changed `reported` is written by the next periodic save.
     pub(crate) unsaved_reports: HashSet<TwinId>,
     /// The counts of pending edits.
     ///
@@ -204,7 +205,7 @@ pub(crate) struct LocalTwins {
     /// The site's settings and definitions, which are saved in the same commit as the twins that refer to them.
     pub(crate) site: StoreSite,
     pub(crate) is_site_unsaved: bool,
-    /// The node has revoked the box's key, and no session has opened since. Saved with `site`.
+    /// Whether the node has revoked the box's key, and no session has opened since. Saved with `site`.
     pub(crate) is_revoked: bool,
 }
 
@@ -217,7 +218,7 @@ impl LocalTwins {
         })
     }
 
-    /// The valid copies of `desired`, without edits.
+    /// Returns the ids, versions and `desired` of the twins whose local copies are valid, without the local edits.
     pub(crate) fn stored_desired(&self) -> Vec<(TwinId, Version, twin_gateway::Value)> {
         let valid = self.by_id.iter().filter(|(_, twin)| twin.current_desired().is_some() && !twin.is_unmapped);
         valid.map(|(id, twin)| (id.clone(), Version::new(twin.version), twin_value(&twin.desired))).collect()

@@ -37,7 +37,7 @@ struct RefusedDevices {
 /// The local twin of a refused device.
 struct RefusedTwin {
     id: TwinId,
-    /// The gateway still retries the device.
+    /// Whether the gateway is still retrying to attach the device.
     is_retried: bool,
 }
 
@@ -93,8 +93,8 @@ impl Unregistered {
     }
 }
 
-/// Attaches the devices whose events the node has refused for lack of a twin. The attach creates the twin wherever a
-/// first report would.
+/// Attaches the devices whose events the node has refused because they have no twin. The attach creates the twin in the
+/// same cases as a first report would.
 fn attach_event_senders(agent: &Agent) {
     let mut senders = std::mem::take(&mut agent.unregistered.0.lock().event_senders);
     if senders.is_empty() {
@@ -112,7 +112,7 @@ fn attach_event_senders(agent: &Agent) {
     agent.unregistered.0.lock().event_senders.extend(senders);
 }
 
-/// Releases the refused devices that exceed the budget. Locks the twins.
+/// Releases the refused devices that exceed the limit on tracked refused devices. Locks the twins.
 pub(crate) fn review(agent: &Agent) {
     attach_event_senders(agent);
     let now = Instant::now();

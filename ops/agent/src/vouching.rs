@@ -15,21 +15,21 @@ use crate::agent::Agent;
 use crate::limits::TICK;
 use crate::twins::{LocalTwin, Object, ReportPatch, lookup};
 
-/// The box's knowledge of a twin's copy in the cluster.
+/// Tracks whether the cluster's twin has the values that the box has cached for a polled device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Vouching {
-    /// The twin may lack values that the box has sent.
+    /// Whether the cluster's twin may lack values that the box has sent.
     pub(crate) lacks_values: bool,
     /// Whether the cache's stale members come from the file or from retained messages, so that the device may have sent
     /// newer values.
     pub(crate) has_old_values: bool,
     /// The number of the polled device's latest attachment.
     attachment: Option<AttachmentNo>,
-    /// When the values are next repeated, while the box is offline.
+    /// When the values are next reported again, while the box is offline.
     repeat_at: Option<Instant>,
 }
 
-/// Repeats the values that are due, once per tick. Never returns.
+/// Once per tick, re-sends the values of each polled device for which a repeat is due. Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

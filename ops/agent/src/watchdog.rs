@@ -35,7 +35,7 @@ pub(crate) async fn keep_unit_alive<T>(work: impl Future<Output = T>) -> T {
 #[derive(Clone, Default)]
 pub(crate) struct Watchdog(Arc<Mutex<BTreeMap<u64, (Instant, &'static str)>>>);
 
-/// An operation, which ends when this is dropped.
+/// A guard for an operation in progress. Dropping it ends the operation.
 pub(crate) struct Operation<'a>(&'a Watchdog, u64);
 
 impl Watchdog {

@@ -48,8 +48,8 @@ enum Answer {
     Unknown(String),
 }
 
-/// Waits until this empty node may join or create the cluster. Returns its invitation, or `None` if it may create the
-/// cluster.
+/// Waits until this empty node may join or create the cluster. Returns the node's invitation, or `None` if the node may
+/// create the cluster.
 pub(crate) async fn wait_for_cluster(
     options: &NodeOptions,
     bootstrap: &BootstrapOptions,

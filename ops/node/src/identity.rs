@@ -122,7 +122,8 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
 
     let log = disk.path(DataFileKind::Log);
     let state = disk.path(DataFileKind::State);
-    // A node never leaves empty data files: they are initialized before they get their final names.
+    // Treat empty data files as lost data. A node never leaves empty data files, since it initializes them before they
+    // get their final names.
     let is_empty = |file: &Path| fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() == 0);
     let missing = match (log.exists(), state.exists()) {
         (true, true) if is_empty(&log) && is_empty(&state) => {

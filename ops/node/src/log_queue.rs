@@ -45,7 +45,7 @@ impl LogQueue {
         }
     }
 
-    /// Starts the thread that writes to stderr, once.
+    /// Starts the thread that writes to stderr. Only the first call has an effect.
     pub(crate) fn start(&'static self) {
         self.writer.call_once(|| {
             let writer = std::thread::Builder::new().name("twinmesh-log".to_owned());

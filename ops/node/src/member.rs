@@ -160,7 +160,8 @@ pub(crate) async fn joined(
         if is_storage_of_non_founder(storage, &key) {
             return Err(MemberError::FileLost { path });
         }
-        // The founder of a cluster may be started with the same `--join` option as the other nodes.
+        // Accept `--join` on a node that founded a cluster which others have joined, so that all nodes can be started
+        // with the same option.
         let may_start = peer.join.is_none() || is_founder_of_others(storage, &key).await;
         return if may_start { Ok(None) } else { Err(MemberError::Founded) };
     }
@@ -212,7 +213,7 @@ pub(crate) fn replica_of(key: &NodeKey) -> u64 {
     drawn | 2
 }
 
-/// Builds the options for links to other nodes. `is_sealed`: all of the node's data is encrypted.
+/// Builds the options for links to other nodes. `is_sealed` is true if all of the node's data is encrypted.
 pub(crate) fn peers(
     peer: &PeerOptions,
     data_dir: &Path,

@@ -101,7 +101,7 @@ impl Node {
         &self.cluster
     }
 
-    /// The transport's counters.
+    /// The counters of the gateway endpoint's transport.
     pub fn transport_stats(&self) -> &Arc<TransportStats> {
         self.quic.stats()
     }
@@ -147,8 +147,9 @@ impl Node {
                 return;
             }
             self.cluster.ready_or_standby().await;
-            // Any other refusal means that the chain of proposed Raft entries broke in the meantime. Retry, because
-            // this is transient: soon this node leads again, or it is not ready, or another node leads.
+            // Any refusal other than `SiteNotFound` means that the chain of proposed Raft entries broke in the
+            // meantime. Retry, because this state is transient: soon this node leads again, or it is not ready, or
+            // another node leads.
             if let Ok(_) | Err(Refusal::SiteNotFound { .. }) = self.cluster.sites().site(&SiteId::default_site()).await
             {
                 return;

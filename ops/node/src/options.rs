@@ -78,7 +78,7 @@ pub struct NodeOptions {
     /// The rate at which the node sends contents to all gateways together, in bytes per second; 0 pauses sending.
     pub content_rate: u64,
     /// The program that runs behaviours and parses workbooks. The default is the current executable, which must then
-    /// have both subcommands.
+    /// have the subcommands `behaviour-runner` and `workbook-reader`.
     pub runner: RunnerCommand,
     /// The node's name, limits and budgets. The node fills in the addresses.
     pub cluster: ClusterOptions,
@@ -136,8 +136,8 @@ impl NodeOptions {
         /// freed pages.
         const OVERHEAD_BYTES: u64 = 112 << 20;
         const RESERVE_BYTES_MIN: u64 = 32 << 20;
-        /// Roughly the size of the B-tree branch pages of a million twins. A larger cache scatters a checkpoint's
-        /// writes, and packed twins use the memory better.
+        /// Preferred size of the page cache: roughly that of the B-tree branch pages of a million twins. A larger cache
+        /// scatters a checkpoint's writes, and the memory is better spent on packed twins.
         const CACHE_BYTES: u64 = 20 << 20;
         // Half of the last eighth counts towards the overhead.
         let reserve = OVERHEAD_BYTES.saturating_sub(bytes / 16).max(RESERVE_BYTES_MIN);
@@ -150,7 +150,7 @@ impl NodeOptions {
     /// Maximum number of connected gateways. Grows with the memory budget once that exceeds about 6 GiB.
     pub(crate) fn connections_max(&self) -> usize {
         /// The memory that the twins of a small gateway need as active grains. The gateway's connection needs a further
-        /// 25 %.
+        /// 25 % of this amount.
         const GRAIN_BYTES_PER_CONNECTION: u64 = 256 << 10;
         twin_transports::limits::CONNECTIONS_MAX
             .max((self.cluster.grain_memory.bytes_max() / GRAIN_BYTES_PER_CONNECTION) as usize)

@@ -33,10 +33,10 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
     move |cause| MemberError::File { path, cause }
 }
 
-/// Asks the cluster to accept this node as a new replica, and waits as long as that takes. The node's next start
-/// switches to the new replica.
+/// Asks the cluster to accept this node as a new replica, and waits without a timeout. The node's next start switches
+/// to the new replica.
 ///
-/// `peers`: the peer addresses of the other nodes. `is_sealed`: all of the node's data is encrypted.
+/// `peers` are the peer addresses of the other nodes. `is_sealed` is true if all of the node's data is encrypted.
 pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
     let dir = &options.data_dir;
     let seal = options.state_key.clone().map(ca_seal);
@@ -84,7 +84,7 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
 /// The outcome of `begin`, which tells the startup code whether it is completing a rejoin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RejoinStart {
-    /// The node starts as a new replica: the old data files have been deleted.
+    /// Whether the node starts as a new replica. If so, the old data files have been deleted.
     pub(crate) is_new_replica: bool,
     pub(crate) is_sealed: bool,
 }

@@ -13,7 +13,7 @@ pub enum ReloadError {
     /// The content of the files is unusable.
     #[error(transparent)]
     Bad(#[from] TlsError),
-    /// The reload could not be written to the audit log, so it was not made.
+    /// The reload could not be written to the audit log, so the certificates were not reloaded.
     #[error("nothing was changed, because the audit entry could not be written: {0}; free some disk space and retry")]
     Unlogged(String),
 }

@@ -58,7 +58,7 @@ pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(
     loop {
         let started = async {
             let node = Node::start(options.clone()).await?;
-            // A node whose storage has failed never becomes ready.
+            // Also wait for a failure, since a node whose storage has failed never becomes ready.
             tokio::select! {
                 () = node.ready() => {}
                 _ = node.failed() => {}

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// Unicode's bidirectional embeddings, overrides and isolates, whose effect lasts until the end of a line unless they
-/// are closed.
+/// Returns true for Unicode's bidirectional embeddings, overrides and isolates, whose effect lasts until the end of a
+/// line unless they are closed.
 const fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -24,11 +24,11 @@ pub const STARTUP_SERVER_DELAY: Duration = Duration::from_millis(300);
 /// Maximum size of a request body, except for batches, lists and content files. The largest twin that a client may
 /// send, with `tags` and `desired` at their limits, is 40 KiB; the rest allows for white space and escapes.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// A refused body is read and discarded up to this size, so that the client sees the response rather than a connection
-/// reset.
+/// Maximum number of bytes of a refused request body that are read and discarded, so that the client sees the response
+/// rather than a connection reset.
 pub const BODY_DISCARDED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Maximum size of an NDJSON update of a site's device list. It fits a million ids of maximum length to add, and as
-/// many to remove.
+/// Maximum size of an NDJSON update of a site's device list: enough to add a million ids of maximum length, and to
+/// remove as many.
 pub const DEVICES_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of concurrent NDJSON updates of device lists. Each update is held in memory until it is fully
 /// validated; a million typical ids use about 100 MB.
@@ -36,7 +36,8 @@ pub const LONG_LISTS_MAX: usize = 1;
 /// Maximum attempts to replace or move a device. A retry is needed only if a twin was written during the few
 /// milliseconds of the previous attempt.
 pub const SWAP_ATTEMPTS_MAX: usize = 8;
-/// Admission weight of a write that replaces or moves a device: `tags` and `desired` at their largest.
+/// Size that admission control charges for a write that replaces or moves a device: the maximum sizes of `tags` and
+/// `desired`.
 pub const SWAP_WRITE_BYTES: usize = twin_core::limits::TAGS_BYTES_MAX + twin_core::limits::DESIRED_BYTES_MAX;
 /// Timeout for receiving a request's body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,8 +45,9 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection stays open.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
-/// Maximum open connections; further ones wait to be accepted. Each costs at most about 100 KiB of buffers. The margin
-/// lets new connections in even when the limits for unauthenticated and authenticated connections are both reached.
+/// Maximum number of open connections; further connections wait to be accepted. Each costs at most about 100 KiB of
+/// buffers. The margin of 64 lets new connections in even when the limits for unauthenticated and authenticated
+/// connections are both reached.
 pub const CONNECTIONS_MAX: usize = UNAUTHENTICATED_HTTP_MAX + AUTHENTICATED_MAX + 64;
 /// Length of the listener's accept queue. It holds the connections that arrive in a tenth of a second during a
 /// connection flood.
@@ -57,8 +59,8 @@ pub const BACKLOG: i32 = 1_024;
 /// own address. This holds up to 3,000 new connections a second with TLS, whose handshake adds two round trips, and up
 /// to 10,000 without TLS.
 pub const UNAUTHENTICATED_HTTP_MAX: usize = 1_024;
-/// The lower limit of unauthenticated connections that applies when a new connection takes one of the process's last
-/// file descriptors. Storage and the links to other nodes need the remaining ones.
+/// The reduced limit on unauthenticated connections, which applies when a new connection takes one of the process's
+/// last file descriptors. Storage and the links to other nodes need the remaining descriptors.
 pub const UNAUTHENTICATED_SHORT_OF_FILES_MAX: usize = 64;
 /// Maximum number of authenticated connections that are exempt from eviction. Further connections can be evicted as if
 /// unauthenticated, so a new connection can always be accepted, and one token's holder cannot lock all others out.
@@ -72,8 +74,8 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// must stay lean.
 pub const WORKERS: usize = 2;
 
-/// Maximum number of streams from other nodes that are queued for the REST server, enough to bridge a few busy
-/// milliseconds. Beyond it, backpressure applies to the nodes that open the streams.
+/// Maximum number of streams from other nodes that are queued for the REST server: enough for a few milliseconds in
+/// which the server is busy. When the queue is full, the nodes that open the streams get backpressure.
 pub const FORWARDED_QUEUE_MAX: usize = 64;
 /// Timeout for a standby to open a stream to the active node. Opening needs no round trip if the link is up and below
 /// its stream limit.
@@ -108,8 +110,8 @@ pub const FORWARD_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// duration of an election.
 pub const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of each request to another node when a client's request fans out to all nodes. A slow disk would delay the
-/// client just as long.
+/// Timeout of each request to another node when a client's request fans out to all nodes. Comparable to the delay that
+/// a slow disk can cause.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of another node's response to a request made on behalf of a client: twice the size of an audit log
 /// page.
@@ -118,8 +120,8 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 /// Maximum concurrent observers (open event streams). Each holds a connection, a broadcast receiver and at most one
 /// chunk of events.
 pub const OBSERVERS_MAX: usize = 2_000;
-/// Divisor that limits the share of resources for site tokens. A site token gets an event stream, an export or response
-/// memory only while total usage is below that resource's limit divided by this number. The rest is reserved for the
+/// Site tokens may use only `1 / SITE_TOKENS_SHARE` of a resource. A site token gets an event stream, an export or
+/// response memory only while total usage is below that fraction of the resource's limit. The rest is reserved for the
 /// back office.
 pub const SITE_TOKENS_SHARE: usize = 2;
 /// Maximum concurrent event streams of one site's tokens: enough for a store's consoles and screens, and a twentieth of
@@ -128,8 +130,8 @@ pub const SITE_OBSERVERS_MAX: usize = 50;
 /// Maximum concurrent exports of one site's tokens: half of the limit for all site tokens together. A client can thus
 /// retry while an export whose connection broke still holds its slot.
 pub const SITE_EXPORTS_MAX: usize = 2;
-/// Idle time after which an event stream sends a keep-alive comment. The comment keeps proxies from closing the stream,
-/// and frees the slot of an observer that has disconnected, which only a write reveals.
+/// Idle time after which an event stream sends a keep-alive comment. The comment keeps proxies from closing the stream.
+/// It also frees the slot of a disconnected observer, since only a write detects the disconnection.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Time until the slot of a disconnected observer is free: the first keep-alive comment provokes a TCP reset, and
 /// writing the second one fails.
@@ -145,15 +147,16 @@ pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 pub const WAIT_SECONDS_MAX: u64 = 120;
 /// `Retry-After` when too many requests are already waiting for their devices.
 pub const WAIT_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Delay before a request that waits for its device retries a temporarily refused read, for example on a busy node.
+/// Delay before retrying a read of the twin that was temporarily refused, for example by a busy node, while a request
+/// waits for its device.
 pub const WAIT_READ_RETRY: Duration = Duration::from_millis(100);
 
 /// Default number of twins on a page.
 pub const PAGE_LIMIT_DEFAULT: u64 = 100;
 /// Maximum number of twins on a page.
 pub const PAGE_LIMIT_MAX: u64 = 1_000;
-/// Number of sites read at a time for a response that lists all sites. With ten gateways per site, that is about 700
-/// KB.
+/// Number of sites read at a time for a response that lists all sites. With ten gateways per site, these sites take
+/// about 700 KB.
 pub const SITES_PART: usize = 100;
 /// Maximum length of a pagination cursor, in bytes.
 pub const CURSOR_BYTES_MAX: usize = 512;
@@ -163,8 +166,8 @@ pub const CONSOLE_CODE_LIFE: Duration = Duration::from_secs(60);
 /// Maximum unused sign-in codes of one admin token; a new code replaces the oldest.
 pub const CONSOLE_CODES_MAX: usize = 4;
 
-/// Maximum age of the cached summary of all sites before a request recomputes it. The summary need not be current to
-/// the second, and is expensive to compute for 10,000 sites and a million twins.
+/// Maximum age of the cached summary of all sites before a request recomputes it. The summary may be a few seconds old,
+/// and is expensive to compute for 10,000 sites and a million twins.
 pub const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Default timeout of a method call.
@@ -188,13 +191,14 @@ pub const BULK_DEVICES_MAX: usize = 100;
 /// during its deletion.
 pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// A request's admission weight in addition to its body: its queue slot and the response's framing.
+/// Overhead in bytes that admission control charges for a request, in addition to its body. Covers the request's queue
+/// slot and the response's framing.
 pub const REQUEST_BYTES: usize = 512;
 /// Target size of an event stream's chunk, in bytes. Once it is reached, no further events from the cell are added to
 /// the chunk.
 pub const EVENTS_CHUNK_BYTES: usize = 32 * 1024;
 /// How long an event stream pauses after its filter has dropped all available events, so that new events accumulate. At
-/// full load a few hundred arrive in this time, and the backlog can hold thousands.
+/// full load a few hundred events arrive during the pause, and the stream's backlog can hold thousands.
 pub const EVENTS_FILTERED_PAUSE: Duration = Duration::from_millis(1);
 /// Maximum live events in one chunk of a cell's event stream, and maximum missed events that are read at a time.
 pub const EVENTS_PER_CHUNK: usize = 64;
@@ -210,12 +214,13 @@ pub const BATCHES_MAX: usize = 16;
 pub const BATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Maximum length of a batch line. It fits the largest `tags` and `desired` (40 KiB) with every character escaped.
 pub const BATCH_LINE_BYTES_MAX: usize = 256 * 1024;
-/// Maximum items of a batch that have been read but whose results have not been sent. A client can send this many
-/// before it must read, if they fit `BATCH_WINDOW_BYTES_MAX`.
+/// Maximum number of a batch's items that have been read but whose results have not been sent (the batch's window). A
+/// client can send this many items before it must read results, provided that they fit in `BATCH_WINDOW_BYTES_MAX`.
 pub const BATCH_WINDOW_ITEMS_MAX: usize = 4_096;
 /// Maximum bytes in a batch's window: its lines, plus [`BATCH_ITEM_BYTES`] for each.
 pub const BATCH_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// An item's weight in its batch's window besides its line: its slot, its id and its result.
+/// Overhead in bytes that an item takes in its batch's window, in addition to its line. Covers the item's slot, id and
+/// result.
 pub const BATCH_ITEM_BYTES: usize = 512;
 /// Capacity, in chunks, of the request and response channels between the connection and a batch's task. One chunk is
 /// processed while the next arrives.
@@ -225,26 +230,27 @@ pub const BATCH_RESULT_BYTES: usize = 32 * 1024;
 /// Maximum size of a result that a cell returns for its part of a batch: several times the largest twin with every
 /// character escaped.
 pub const BATCH_PART_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum number of items that are submitted to the core together. Such a chunk takes a thread at most a millisecond,
-/// and is far cheaper than submitting the items individually.
+/// Maximum number of batch items that are submitted to the core as one chunk. A chunk occupies a thread for at most a
+/// millisecond, and is far cheaper than submitting the items individually.
 pub const BATCH_CHUNK_ITEMS_MAX: usize = 64;
-/// Minimum size of the window that all batches share, in items in flight in the core. This is ten milliseconds of work
-/// for two CPU cores, including gateway traffic. Even if a commit takes 50 ms, batches still get 5,000 items a second.
+/// Minimum size of the concurrency window that all batches share, counted in items in flight. This many items are ten
+/// milliseconds of work for two CPU cores, including gateway traffic. Even if a commit takes 50 ms, batches still
+/// process 5,000 items a second.
 pub const BATCH_SHARE_ITEMS_MIN: usize = 256;
 /// Upper bound of the window that all batches share, reached while commit latency is low: enough for several hundred
 /// thousand items a second.
 pub const BATCH_SHARE_ITEMS_MAX: usize = 2_048;
-/// Number of items by which the shared window grows after each low-latency probe. Probes run up to a hundred times a
-/// second.
+/// Number of items by which the batches' shared window grows whenever a probe measures a commit latency within
+/// `BATCH_LATENCY_TARGET`. Probes run up to a hundred times a second.
 pub const BATCH_SHARE_STEP: usize = 16;
 /// Interval at which commit latency is probed while batches are open.
 pub const BATCH_PROBE_INTERVAL: Duration = Duration::from_millis(10);
-/// Commit latency up to which a probe counts as low-latency. It allows for a few log flushes on a fast disk.
+/// Highest commit latency at which the batches' shared window still grows. Allows for a few log flushes on a fast disk.
 pub const BATCH_LATENCY_TARGET: Duration = Duration::from_millis(8);
-/// How long a batch or export keeps retrying without any success while the node is overloaded or no node leads. A batch
-/// then reports the error for each item. A batch does not wait for space on a full disk.
+/// How long a batch or export keeps retrying without any success while the node is overloaded or there is no leader.
+/// After this timeout, a batch reports the error for each item. A batch does not wait for space on a full disk.
 pub const BATCH_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a batch waits for more of its body.
+/// Idle timeout for receiving a batch's request body.
 pub const BATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum length of the detail and of the pointer in an item's error, since both may echo the input.
 pub const ITEM_TEXT_BYTES_MAX: usize = 512;
@@ -260,8 +266,8 @@ pub const AUDIT_BYTES_DEFAULT: u64 = 48 * 1024 * 1024;
 pub const AUDIT_MIB: std::ops::RangeInclusive<u64> = 12..=102_400;
 /// Longest text field of an audit line: enough for a twin's percent-encoded path, with a margin.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
-/// Maximum number of audit lines queued for writing. This usually exceeds the number of requests in flight, and takes 2
-/// MB of memory.
+/// Maximum number of audit lines queued for writing. This usually exceeds the number of requests in flight. A full
+/// queue takes 2 MB of memory.
 pub const AUDIT_QUEUE_MAX: usize = 4_096;
 /// Maximum audit lines that are written in one batch.
 pub const AUDIT_WRITE_BATCH_MAX: usize = 256;
@@ -273,7 +279,7 @@ pub const AUDIT_RETRY_AFTER: Duration = Duration::from_secs(2);
 pub const AUDIT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the number of lost audit lines is logged.
 pub const AUDIT_LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum sources of security events that are tracked separately within an audit window.
+/// Maximum number of sources of security events that are tracked separately within one audit window (a minute).
 pub const AUDIT_SOURCES_MAX: usize = 32;
 /// Maximum gateways or devices that are tracked as separate sources of refused messages within an audit window, so that
 /// a fleet-wide fault does not crowd out other security events.
@@ -286,12 +292,13 @@ pub const AUDIT_SOURCE_REASONS_MAX: usize = 32;
 pub const AUDIT_REASONS_MAX: usize = 128;
 /// Maximum distinct targets that an aggregated line of security events lists beside its count.
 pub const AUDIT_TARGETS_MAX: usize = 8;
-/// Maximum number of edits per gateway and hour that get their own audit line. This covers a box's backlog after an
-/// outage, while a flooding box needs more than half a day to overwrite the steering series at its default size.
+/// Maximum number of edits per gateway and hour that get their own audit line. This is enough for a box's backlog after
+/// an outage. At this rate, a box that floods the log needs more than half a day to overwrite the steering series at
+/// its default size.
 pub const AUDIT_EDIT_LINES_MAX: u32 = 1_000;
 /// Number of audit windows in one hour, which is the period for `AUDIT_EDIT_LINES_MAX` and for aggregating refusals.
 pub const AUDIT_EDIT_WINDOWS: u32 = 60;
-/// Burst limit on the audit lines for one caller's refusals, in each series.
+/// Maximum number of audit lines that one caller's refusals may produce in a burst, per series.
 pub const AUDIT_REFUSAL_LINES_MAX: u32 = 100;
 /// Number of audit windows after which a caller's refusal budget regains one line. Including the hourly summaries, a
 /// week of refusals produces fewer than 1,000 lines, an eighth of one file.
@@ -323,13 +330,15 @@ pub const DEVICES_PAGE_DEFAULT: u64 = 1_000;
 /// Maximum number of ids on a page of a site's device list.
 pub const DEVICES_PAGE_MAX: u64 = 4_096;
 
-/// Maximum length of an import line. It fits an export line, which also includes `reported` (72 KiB in total), with
-/// every character escaped.
+/// Maximum length of an import line. It fits an exported twin, whose sections take up to 72 KiB including `reported`,
+/// with every character escaped.
 pub const IMPORT_LINE_BYTES_MAX: usize = 512 * 1024;
-/// Maximum length of a line in a batch of ids. It fits an id with every character escaped, plus white space.
+/// Maximum length of a line in a `twins:batchGet` request. It fits an id with every character escaped, plus white
+/// space.
 pub const GET_LINE_BYTES_MAX: usize = 4 * 1024;
-/// Bytes reserved in a batch's window for a twin that is being read: the largest view, with sections at their limits,
-/// their stamps, the removed keys and the rejections. The actual size is charged once the view has been read.
+/// Bytes reserved in a batch's window for a twin that is being read. Covers the largest possible view: sections of
+/// maximum size, with their metadata, removed keys and rejections. The actual size is charged once the view has been
+/// read.
 pub const GET_VIEW_BYTES_MAX: usize = 160 * 1024;
 
 /// How long a query or other long request continues after its client has closed its sending side. Some clients
@@ -343,8 +352,8 @@ pub const ANSWERS_BUILT_MAX: usize = 8;
 /// Maximum total size of the query and list responses that clients have not read yet. It fits eight responses of
 /// maximum size.
 pub const ANSWERS_UNSENT_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Size of the chunks in which a response to a query or list is sent. A response of one chunk does not count against
-/// [`ANSWERS_UNSENT_BYTES_MAX`]: it counts as its connection's buffer.
+/// Size of the chunks in which a response to a query or list is sent. A response that fits in one chunk does not count
+/// against [`ANSWERS_UNSENT_BYTES_MAX`], since it is treated as part of the connection's buffers.
 pub const ANSWER_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Maximum concurrent exports. Each holds one page of twins and a few response chunks in memory.
@@ -360,14 +369,15 @@ pub const REMOVAL_WAIT: Duration = Duration::from_secs(20);
 /// Capacity, in chunks, of the channel between a backup's reader and the connection. One chunk is read while the next
 /// is sent.
 pub const BACKUP_CHUNKS_MAX: usize = 2;
-/// How long a client may leave a backup's data unread. `twinctl` uploads the backup to an object store: it allows five
-/// minutes for each part, starts retries for one more minute, and allows the last attempt five minutes as well.
+/// How long a client may leave a backup's data unread. Covers the longest pause while `twinctl` uploads one part to an
+/// object store: five minutes for the first attempt, one more minute in which retries may start, and five minutes for
+/// the last retry.
 pub const BACKUP_UNREAD_TIMEOUT: Duration = Duration::from_secs(700);
 /// How long a backup waits for transfers (moves of devices, and messages between sites) to finish, and then for each
 /// cell to take its point-in-time view. A message's transfer waits up to 3 s for another cell.
 pub const BACKUP_HOLD_WAIT: Duration = Duration::from_secs(10);
 /// Longest time for which a backup pauses a cell's transfers of devices and messages, in case the coordinating node has
-/// died. The transfers then resume and the backup fails.
+/// died. After this time, the transfers resume and the backup fails.
 pub const BACKUP_HOLD_MAX: Duration = Duration::from_secs(20);
 /// How long a cell keeps its point-in-time view for a backup of several cells. Meanwhile the state file grows by every
 /// page that is replaced.
@@ -392,7 +402,7 @@ pub const CHANGE_WHERE_CHARACTERS_MAX: usize = 8000;
 pub const CHANGE_WAVES_MAX: usize = 16;
 /// Maximum sites that a wave names. Larger waves are given as a percentage.
 pub const CHANGE_WAVE_SITES_MAX: usize = 1000;
-/// Maximum length of a line in a change's list, in bytes. It exceeds the size limit of the line's patch.
+/// Maximum length of a line in a change's list, in bytes. Leaves room for a patch of maximum size.
 pub const CHANGE_LINE_BYTES_MAX: usize = 64 * 1024;
 /// Number of lines of a change's list that are looked up and committed together.
 pub const CHANGE_LINES_AT_ONCE: usize = 512;

@@ -92,7 +92,8 @@ pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<Ht
     };
 
     json.shrink_to_fit();
-    // Send in chunks: the server copies each chunk whole into a buffer that lives as long as the connection.
+    // Send small chunks, because the server copies each chunk in full into a buffer that lives as long as the
+    // connection.
     let chunks = (0..length).step_by(ANSWER_CHUNK_BYTES).map(move |from| {
         let _counted = &permit;
         Ok::<_, Infallible>(Bytes::copy_from_slice(&json[from..length.min(from + ANSWER_CHUNK_BYTES)]))

@@ -85,7 +85,7 @@ pub struct RestOptions {
 pub(crate) struct RestState {
     /// Access to the cell that serves the request, limited to the caller's sites.
     pub(crate) cluster: ClusterAccess,
-    /// The cell that the request is for, if there are several.
+    /// The cell that the request is for, if the cluster has several cells.
     pub(crate) cell: Option<CellId>,
     /// Whether the cluster has several cells and the request is for all of them.
     pub(crate) is_for_all_cells: bool,

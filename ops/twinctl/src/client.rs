@@ -50,7 +50,7 @@ impl SuccessResponse {
         }
     }
 
-    /// The body, read as a `T`.
+    /// Parses the JSON body as a `T`.
     pub(crate) fn read<T: serde::de::DeserializeOwned>(&self) -> Result<T, CommandError> {
         serde_json::from_str(&self.body).map_err(|error| self.not_understood(error.to_string()))
     }

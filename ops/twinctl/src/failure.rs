@@ -56,7 +56,7 @@ pub(crate) enum CommandError {
         failed: u64,
         /// The total number of items.
         items: u64,
-        /// The number of failures by error code.
+        /// The number of failures per error code, formatted as text.
         by_code: String,
     },
     /// A file of items was sent only in part. The summary of the earlier items is on standard output.
@@ -108,9 +108,9 @@ pub(crate) enum CommandError {
     Stayed {
         /// The site.
         site: String,
-        /// The cell that it is in.
+        /// The cell that the site is in.
         cell: String,
-        /// Why it did not move.
+        /// The reason why the site did not move.
         why: String,
     },
     /// A sink's receiver did not accept the test message.

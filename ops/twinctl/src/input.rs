@@ -24,7 +24,8 @@ pub(crate) struct InputReader {
 }
 
 impl InputReader {
-    /// Opens a path; `-` is standard input. Waits for the writer of a pipe, with a notice.
+    /// Opens a path; `-` is standard input. For a pipe, blocks until there is a writer, and prints a notice if that
+    /// takes long.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             let stdin = io::stdin();
@@ -79,7 +80,8 @@ impl Read for InputReader {
     }
 }
 
-/// After a delay, prints which input the command is waiting for. Dropping it cancels the notice.
+/// A notice that is printed after a delay, and names the input that the command is waiting for. Dropping it cancels the
+/// notice.
 struct SlowInputNotice(#[allow(dead_code, reason = "dropping it is what it is for")] Sender<()>);
 
 impl SlowInputNotice {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 pub(crate) use twin_client::limits::{CONNECT_TIMEOUT, NODES_MAX, QUESTION_TIMEOUT};
 
-/// Timeout for replicating an upload, or for a deletion's scan of all twins. Allows for 4 GiB at 10 Mbit/s between
-/// nodes.
+/// Timeout for content requests: replicating an upload, or scanning all twins before a deletion. Allows for 4 GiB at 10
+/// Mbit/s between nodes.
 pub(crate) const CONTENT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum size of a request body read from a file or standard input. The largest document is 72 KiB, so this leaves
 /// ample room for white space.
@@ -31,24 +31,25 @@ pub(crate) const DEVICES_SENT_MAX: usize = 4000;
 pub(crate) const DEVICES_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Additional timeout for a large update of a site's device list: a million ids take a thousand commits.
 pub(crate) const DEVICES_PATIENCE: Duration = Duration::from_secs(600);
-/// Sites per page: the node's limit. With ten gateways each, a response has a few MB.
+/// Number of sites requested per page, which is the node's maximum. With ten gateways per site, a response is a few MB.
 pub(crate) const PAGE_SITES: u64 = 1000;
 /// Maximum number of alarms that `alarm list` shows with titles and units. Each costs a request, and users rarely read
 /// more.
 pub(crate) const ALARMS_DESCRIBED_MAX: usize = 50;
 /// Interval between polls of a site's move. A small site moves in less than a second.
 pub(crate) const MOVE_POLL_PAUSE: Duration = Duration::from_millis(200);
-/// A twin list request sets `limit` only if fewer twins than this remain; otherwise the server's page size applies.
+/// Page size threshold for listing twins. A request sets `limit` only if fewer twins than this are still wanted;
+/// otherwise the server's page size applies.
 pub(crate) const PAGE_TWINS: u64 = 100;
 /// Time for which a node waits for a box to answer a call.
 pub(crate) const BOX_CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum tunnel payload per request, in bytes. In base64, it must fit into a method call.
+/// Maximum tunnel payload per request, in bytes. The base64-encoded payload must fit into a method call.
 pub(crate) const TUNNEL_CHUNK_BYTES: usize = 20 * 1024;
 
 /// Minimum size of an upload part, and the size of a download range, in bytes. Object stores refuse parts below 5 MiB.
 pub(crate) const STORE_PART_BYTES_MIN: usize = 8 * 1024 * 1024;
-/// Maximum size of an upload part, of which three are in memory at once. With [`STORE_PARTS_MAX`] parts, an object can
-/// have 2.4 TiB.
+/// Maximum size of an upload part. Up to three parts are in memory at once. With [`STORE_PARTS_MAX`] parts, an object
+/// can reach 2.4 TiB.
 pub(crate) const STORE_PART_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of parts that object stores accept for one object.
 pub(crate) const STORE_PARTS_MAX: usize = 10_000;
@@ -76,7 +77,8 @@ pub(crate) const STORE_RETRY_TIMEOUT: Duration = STORE_ANSWER_TIMEOUT.saturating
 /// Maximum length of a line in a twins file or in the results. A twin with all sections at their limits and every
 /// character escaped needs half of this.
 pub(crate) const BULK_LINE_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum number of items per bulk request: half the number that a node reads ahead while its results are unread.
+/// Maximum number of items per bulk request: half the number that a node reads ahead before the client has read any
+/// results.
 pub(crate) const BULK_SLICE_ITEMS_MAX: usize = 2_000;
 /// Maximum size of a bulk request in bytes, which its last line may exceed. Half of the node's read-ahead limit.
 pub(crate) const BULK_SLICE_BYTES_MAX: usize = 1024 * 1024;
@@ -91,8 +93,8 @@ pub(crate) const BULK_PATIENCE: Duration = Duration::from_secs(120);
 /// Clock skew above which `doctor` warns, since it misleads people who compare timestamps. One second of it may be
 /// response latency.
 pub(crate) const CLOCK_SKEW_S_MAX: u64 = 5;
-/// Remaining certificate validity below which `doctor` advises replacement, so that every gateway learns of the new
-/// certificate in time.
+/// Remaining certificate validity, in days, below which `doctor` advises replacement, so that every gateway learns of
+/// the new certificate in time.
 pub(crate) const CERTIFICATE_DAYS_MIN: i64 = 30;
 /// Used fraction of a memory or backlog budget above which `doctor` treats the budget as nearly exhausted.
 pub(crate) const BUDGET_SHARE_MAX: f64 = 0.8;
@@ -101,15 +103,15 @@ pub(crate) const BUSY_SHARE_MAX: f64 = 0.01;
 /// Evictions per command above which the memory budget counts as too small. Loading a twin costs several times as much
 /// as a command.
 pub(crate) const EVICTED_SHARE_MAX: f64 = 0.1;
-/// Free disk space below which `doctor` warns. Less may not hold a log at its maximum size plus the copies that a
-/// checkpoint makes.
+/// Free disk space below which `doctor` warns. Less space might not hold the storage log at its maximum size plus the
+/// copies that a checkpoint makes.
 pub(crate) const DISK_FREE_BYTES_MIN: f64 = 2e9;
 /// Uptime below which `doctor` warns, since the node may have been restarted by its supervisor.
 pub(crate) const UPTIME_S_MIN: f64 = 300.0;
-/// A gateway counts as recently reconnected if its session is at most this old, and its uptime is at least
-/// [`FLAP_UPTIME_MS_MIN`].
+/// Maximum session age, in seconds, at which a gateway counts as recently reconnected, provided that its uptime is at
+/// least [`FLAP_UPTIME_MS_MIN`].
 pub(crate) const FLAP_CONNECTED_S_MAX: i64 = 60;
-/// See [`FLAP_CONNECTED_S_MAX`].
+/// Minimum gateway uptime for a new session to count as a reconnect. See [`FLAP_CONNECTED_S_MAX`].
 pub(crate) const FLAP_UPTIME_MS_MIN: u64 = 10 * 60 * 1000;
 /// Reconnects per gateway and hour above which gateways count as flapping.
 pub(crate) const FLAP_SESSIONS_PER_HOUR_MAX: f64 = 6.0;
@@ -120,15 +122,17 @@ pub(crate) const RECENT_ELECTIONS_MAX: u64 = 5;
 pub(crate) const NAMES_LISTED_MAX: usize = 5;
 /// Timeout for probing one of several nodes. `/healthz` takes one round trip, and a slower node is merely tried later.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Connect timeout for a node whose probe timed out. Allows for one round trip between continents.
+/// Timeout of the TCP connection attempt that follows a timed-out probe, to tell a hung node from an unreachable one.
+/// Allows for one round trip between continents.
 pub(crate) const PROBE_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of each request that `doctor` sends. A slower response is reported as a finding.
 pub(crate) const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a gateway's certificate file. Matches the node's limit.
 pub(crate) const CERTIFICATE_BYTES_MAX: u64 = 64 * 1024;
-/// Largest file of trusted certificates that is read; the bundles of systems have some 250 KiB.
+/// Maximum size of a file of trusted certificates. System CA bundles are about 250 KiB.
 pub(crate) const CA_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Age of a gateway's oldest message at which `doctor` warns: with a healthy node, messages leave within seconds.
+/// Age of the oldest message in a gateway's backlog at which `doctor` warns. With a healthy node, messages are sent
+/// within seconds.
 pub(crate) const BACKLOG_AGE_MS_MAX: u64 = 60_000;
 /// Battery charge of a gateway below which `doctor` warns.
 pub(crate) const BATTERY_PERCENT_MIN: u8 = 20;
@@ -139,7 +143,7 @@ pub(crate) const PACKETS_SENT_MIN: u64 = 200;
 /// Number of authentication failures within [`KEYS_REFUSED_WITHIN_S`] at which `doctor` warns. The retries of a removed
 /// gateway stay below this number.
 pub(crate) const KEYS_REFUSED_MIN: u64 = 100;
-/// See [`KEYS_REFUSED_MIN`].
+/// The time window, in seconds, in which authentication failures count towards [`KEYS_REFUSED_MIN`].
 pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 
 /// Default soak time, in seconds, of a change that rolls out content in several waves, unless `--settle` is shorter. A
@@ -161,12 +165,13 @@ pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum number of site rows per configuration test request, so that it stays below the node's body limit even with
 /// the largest tags.
 pub(crate) const CONFIG_SITES_PER_TEST: usize = 64;
-/// Maximum number of audit log pages that a plan searches for manual edits. This is a third of a node's default log.
+/// Maximum number of audit log pages that a plan searches for manual edits. Covers a third of a node's audit log at its
+/// default size.
 pub(crate) const CONFIG_AUDIT_PAGES_MAX: usize = 20;
 /// Maximum number of twins that `change start --template` compares, since all are held in memory.
 pub(crate) const TEMPLATE_TWINS_MAX: usize = 1_000_000;
 
-/// Time for which a call of a behaviour is retried. It covers a failover.
+/// Time for which a call of a behaviour is retried. Long enough to outlast a failover.
 pub(crate) const CALL_RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// Number of concurrent requests of `device release`, so that they share commits.
@@ -179,14 +184,14 @@ pub(crate) const BACKUP_AGE_S_MAX: i64 = 26 * 3600;
 /// removal, then assume that its process died.
 pub(crate) const PRUNE_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// Interval between the checks of `cluster prepare` and `node delete`.
+/// Interval at which `cluster prepare` and `node delete` poll the cluster.
 pub(crate) const PREPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive failed requests after which `node delete` stops waiting for a node to leave.
 pub(crate) const LEAVING_FAILURES_MAX: u32 = 60;
 /// How long a cell must be without a leader before `doctor` fails. Matches `alerts.yml`.
 pub(crate) const LEADERLESS_SECONDS_MAX: u64 = 30;
-/// Number of failed checks after which `cluster prepare` refuses a restart. The checks outlast an election or a brief
-/// pause of a node.
+/// Number of failed checks after which `cluster prepare` refuses a restart. Together, the checks last longer than an
+/// election or a brief pause of a node.
 pub(crate) const PREPARE_RESTART_CHECKS: u32 = 10;
 /// Maximum number of checks while `cluster prepare` waits for a node's removal, which may copy several large cells.
 pub(crate) const PREPARE_REMOVAL_CHECKS: u32 = 3600;
@@ -213,7 +218,8 @@ pub(crate) const CONVERGE_RESULTS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub(crate) const CONVERGE_WRITERS: usize = 8;
 /// Maximum number of surveys per run: one for each stage, plus spare rounds for twins that change meanwhile.
 pub(crate) const CONVERGE_ROUNDS_MAX: usize = 16;
-/// Maximum size of the planned tags in one preview request. The other half of the request is left for the definitions.
+/// Maximum size of the planned tags in one preview request: half the request size limit, which leaves the rest for the
+/// definitions.
 pub(crate) const PREVIEW_TAGS_BYTES_MAX: usize = 512 * 1024;
 /// Largest plausible calibration offset. A larger one is more likely a typing error.
 pub(crate) const OFFSET_USUAL_MAX: f64 = 5.0;

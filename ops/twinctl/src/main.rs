@@ -1,6 +1,6 @@
 //! The program `twinctl`. It is a library too, so that simulations can run it.
 
-/// With the system's allocator, a large folder's plan spends 30 % of its time allocating.
+/// Uses mimalloc, because planning a large folder spends 30 % of its time allocating with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -30,7 +30,7 @@ macro_rules! eprintln {
 pub(crate) struct ResultPrinter {
     /// `--json`: prints one document or item per line, as the server sent it.
     pub(crate) json: bool,
-    /// `--yes`: every confirmation is given in advance.
+    /// `--yes`: answers all confirmation prompts with yes.
     pub(crate) yes: bool,
 }
 

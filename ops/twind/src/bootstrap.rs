@@ -16,19 +16,21 @@ const CA_BYTES_MAX: u64 = 4 << 20;
 /// Joining without a join token.
 #[derive(Debug, Args)]
 pub(crate) struct BootstrapArgs {
-    /// REST URLs of all nodes, separated by commas and the same on each node, in place of --join. A node with an empty
-    /// data directory then joins by itself, replacing a lost node of its name. The first node creates the cluster only
-    /// when all of them answer that they are empty
+    /// REST URLs of all nodes, separated by commas; an alternative to --join. Use the same list on every node. A node
+    /// with an empty data directory then joins automatically, replacing any lost node of the same name. The first node
+    /// creates a new cluster only after all listed nodes have confirmed that they have no data
     #[arg(long = "cluster-urls", value_name = "URLS", env = "TWIND_CLUSTER_URLS", value_delimiter = ',')]
     #[arg(requires_all = ["peer", "node_name", "cluster_token_file"], conflicts_with = "join")]
     urls: Vec<Urls>,
-    /// URLs that follow those of --cluster-urls. The Helm chart sets them apart, so that scaling restarts no pod
+    /// Additional URLs, appended to --cluster-urls. The Helm chart passes these separately, so that scaling does not
+    /// restart any pod
     #[arg(long, value_name = "URLS", env = "TWIND_CLUSTER_MORE_URLS", value_delimiter = ',', requires = "urls")]
     cluster_more_urls: Vec<Urls>,
-    /// File with an admin token of scope operate, for --cluster-urls. A new cluster adopts it as its first token
+    /// File containing an admin token with the scope operate, used with --cluster-urls. A new cluster adopts this token
+    /// as its first token
     #[arg(long, value_name = "FILE", env = "TWIND_CLUSTER_TOKEN_FILE", requires = "urls")]
     cluster_token_file: Option<PathBuf>,
-    /// CA certificate (PEM) of the nodes' --tls-cert, for --cluster-urls
+    /// CA certificate (PEM) that issued the nodes' --tls-cert certificates, used to verify the nodes in --cluster-urls
     #[arg(long, value_name = "FILE", env = "TWIND_CLUSTER_CA", requires = "urls")]
     cluster_ca: Option<PathBuf>,
 }

@@ -27,20 +27,22 @@ pub(crate) enum Command {
     Serve(Box<ServeArgs>),
     /// Run a live demo with a simulated chain of stores
     ///
-    /// The chain has a busy main store, and small stores with one gateway and 12 devices each. Node n1 is in Frankfurt,
-    /// a simulated 40 ms from n2, n3 and the stores in Madrid. Five scenes each print a line once their outcome is
-    /// observed: a warm fridge and its e-mail, a new price, the main store's move to its nearest cell, the kill of its
-    /// proxy, and the kill of its cell's leader. Losses are counted by sending numbered reports during that failover,
-    /// and reading the twins back. The fridge stays warm until its alarm is acknowledged.
+    /// The chain has a busy main store, and small stores with one gateway and 12 devices each. Node n1 is in Frankfurt;
+    /// n2, n3 and the stores are in Madrid, a simulated 40 ms away. The demo plays five scenes, and prints a line as it
+    /// observes each outcome: a warm fridge triggers an e-mail, a price changes, the main store moves to its nearest
+    /// cell, the store's proxy is killed, and the leader of the store's cell is killed. To count lost reports, the demo
+    /// sends numbered reports during that failover, and then reads the twins back. The fridge stays warm until its
+    /// alarm is acknowledged.
     ///
-    /// With --seconds, the leader is killed after a third of the time, and unfinished scenes are skipped. Pressing `k`
-    /// kills it again. The move needs three nodes, a new data directory and the loopback address 127.0.0.2. Without
-    /// --rate, the main store begins with 40 reports a second. The rate rises while the median acknowledgement takes
-    /// under 25 ms, and falls above 60 ms.
+    /// With --seconds, the leader is killed after a third of the time, and unfinished scenes are skipped. Press `k` to
+    /// kill the leader again. The store's move needs three nodes, a new data directory and the loopback address
+    /// 127.0.0.2. Without --rate, the main store begins with 40 reports a second. The rate rises while the median
+    /// acknowledgement latency is under 25 ms, and falls while it is above 60 ms.
     Demo(DemoArgs),
     /// Check whether the local node is ready, for container health checks
     ///
-    /// Exits with 0 if it is. Of a certificate from --tls-cert, only the dates are checked.
+    /// Exits with 0 if the node is ready. If the node uses --tls-cert, only that certificate's validity period is
+    /// checked.
     Health(HealthArgs),
     /// Create a data directory from a backup taken with `twinctl backup`
     Restore(RestoreArgs),
@@ -84,15 +86,15 @@ pub(crate) struct RecoverArgs {
     /// The surviving node's data directory, which is left unchanged. The node must be stopped
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// The data directory of another stopped node, for cells (Raft groups) that the surviving node has no replica of.
-    /// Repeatable
+    /// The data directory of another stopped node, used to recover cells (Raft groups) of which the surviving node has
+    /// no replica. Repeatable
     #[arg(long, value_name = "DIR")]
     pub(crate) also: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist [default: --data-dir with the suffix -recovered]
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
-    /// The new cluster's lineage, a number that each restore or recovery increases; must be higher than any that
-    /// gateways have seen [default: the old cluster's lineage + 1]
+    /// The new cluster's lineage, a number that each restore or recovery increases; must be higher than any lineage
+    /// that gateways have seen [default: the old cluster's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
     #[command(flatten)]
@@ -108,20 +110,20 @@ pub(crate) struct RestoreArgs {
     /// The new data directory, which must be empty or not exist
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// The restored cluster's lineage, a number that each restore or recovery increases; must be higher than any that
-    /// gateways have seen. If a backup of the same lineage was restored before, use the lineage printed by that
-    /// restore, plus 1 [default: the backup's lineage + 1]
+    /// The restored cluster's lineage, a number that each restore or recovery increases; must be higher than any
+    /// lineage that gateways have seen. If a backup of the same lineage was restored before, use the lineage printed by
+    /// that restore, plus 1 [default: the backup's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
-    /// Let devices keep desired values that are newer than the backup's, such as prices, until `twinctl device release`
-    /// (recommended)
+    /// Let devices keep desired values, such as prices, that are newer than those in the backup, until you run
+    /// `twinctl device release` (recommended)
     #[arg(long)]
     pub(crate) hold: bool,
     #[command(flatten)]
     pub(crate) state_key: StateKeyArgs,
 }
 
-/// Options of `twind health`: as they were given to `twind serve`.
+/// Options of `twind health`. Use the same values as for `twind serve`.
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
     /// The node's data directory, from which its CA certificate is read
@@ -158,22 +160,24 @@ pub(crate) struct ServeArgs {
     /// Disk quota for all uploaded content files, such as 500GiB or 20MB. By default half of the disk
     #[arg(long, value_name = "SIZE", env = "TWIND_CONTENT_MAX", value_parser = byte_size)]
     pub(crate) content_max: Option<u64>,
-    /// Memory for active twins, unwritten changes and the page cache, such as 256MiB or 4GiB, and at least 64MiB. By
-    /// default a quarter of the machine's memory or of the cgroup's limit, and at least 320MiB
+    /// Memory budget for active twins, changes not yet written to the state file, and the page cache, such as 256MiB or
+    /// 4GiB; the minimum is 64MiB. By default a quarter of the machine's memory or of the cgroup's limit, but at least
+    /// 320MiB
     #[arg(long, value_name = "SIZE", env = "TWIND_MEMORY", value_parser = crate::memory::parse)]
     pub(crate) memory: Option<u64>,
     /// Hosts that sinks (webhooks, mail and other outputs) and sign-in may connect to, separated by commas: HOST for
     /// the default port of a URL's scheme, or HOST:PORT. None by default
     #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
     pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
-    /// Maximum rate at which this node sends content files to all gateways, such as 16MB/s or 100Mbit/s; 0 pauses
+    /// Maximum total rate at which this node sends content files to gateways, such as 16MB/s or 100Mbit/s; 0 pauses
+    /// sending
     #[arg(long, value_name = "RATE", env = "TWIND_CONTENT_RATE", default_value = "32MB/s", value_parser = twin_core::rate_text::parse)]
     pub(crate) content_rate: u64,
     /// Listen address of the admin REST API. Non-loopback addresses use TLS
     #[arg(long, value_name = "ADDR", env = "TWIND_HTTP", default_value = HTTP_DEFAULT, value_parser = address)]
     pub(crate) http: SocketAddr,
-    /// Listen address for gateways, which use QUIC, or TCP where UDP is blocked: open it for both. May equal --http if
-    /// that uses TLS
+    /// Listen address for gateways. They use QUIC (UDP) and fall back to TCP, so open the port for both protocols. May
+    /// be the same address as --http if the REST API uses TLS
     #[arg(long, value_name = "ADDR", env = "TWIND_QUIC", default_value = "127.0.0.1:8443", value_parser = address)]
     pub(crate) quic: SocketAddr,
     /// Listen address for MQTT devices (over TLS), such as 0.0.0.0:8883. MQTT is off by default
@@ -186,7 +190,8 @@ pub(crate) struct ServeArgs {
     /// name, or node-1]
     #[arg(long, value_name = "NAME", env = "TWIND_NODE_NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) node_name: Option<String>,
-    /// The node's zone, from broad to specific, such as eu/berlin. Used to choose the nodes of a new cell (Raft group)
+    /// The node's zone (its location), as a path from broad to specific, such as eu/berlin. Used to choose the nodes of
+    /// a new cell (Raft group)
     #[arg(long, value_name = "ZONE", env = "TWIND_ZONE")]
     pub(crate) zone: Option<Zone>,
     /// Listen address (UDP) for other nodes. Without it the node runs standalone
@@ -198,8 +203,8 @@ pub(crate) struct ServeArgs {
     /// Address advertised to other nodes, if different from --peer. Required when --peer listens on all interfaces
     #[arg(long, value_name = "HOST:PORT", env = "TWIND_ADVERTISE_PEER", requires = "peer")]
     pub(crate) advertise_peer: Option<String>,
-    /// Join the cluster of the node with this --peer address. Needed on the first start only; an existing member
-    /// ignores it
+    /// Join an existing cluster through the node with this --peer address. Needed on the first start only; ignored if
+    /// this node is already a member
     #[arg(long, value_name = "HOST:PORT", env = "TWIND_JOIN", requires = "peer", requires = "join_token_file")]
     pub(crate) join: Option<String>,
     /// Join token file written by `twinctl node invite`
@@ -243,7 +248,8 @@ pub(crate) struct TracesArgs {
     /// is off if unset. The other standard OpenTelemetry variables also apply [env: OTEL_EXPORTER_OTLP_ENDPOINT=]
     #[arg(long, value_name = "URL")]
     pub(crate) otlp_endpoint: Option<String>,
-    /// Fraction of locally started traces to export, 0 to 1 [env: OTEL_TRACES_SAMPLER_ARG=] [default: 0.01]
+    /// Fraction of the traces started by this node to export, from 0 to 1 [env: OTEL_TRACES_SAMPLER_ARG=] [default:
+    /// 0.01]
     #[arg(long, value_name = "RATIO")]
     pub(crate) trace_ratio: Option<f64>,
 }

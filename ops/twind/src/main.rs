@@ -1,7 +1,7 @@
 //! `twind`, the Twinmesh server.
 
-/// Messages are constantly allocated on one thread and freed on another, which is slow with the system allocator:
-/// with glibc's, an update takes three quarters more CPU.
+/// Uses mimalloc, because messages are constantly allocated on one thread and freed on another, which is slow with the
+/// system allocator. With glibc's allocator, an update takes 75 % more CPU.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -8,8 +8,8 @@ use twin_node::open_files;
 const FILES_OF_FULL_NODE: u64 = 16_384;
 
 /// Raises the soft limit on open files to the hard limit, and returns the limit in effect. Shells and systemd default
-/// to 1,024 for the sake of `select`, which we do not use. The REST API alone may have several times that many
-/// connections.
+/// to 1,024 for compatibility with `select`, which `twind` does not use. The REST API alone may have several times that
+/// many connections.
 pub(crate) fn raise_limit() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

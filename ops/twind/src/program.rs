@@ -53,7 +53,7 @@ pub fn main() -> ExitCode {
             Command::Demo(args) => demo::run(args).await,
             Command::DemoProxy(args) => demo::proxy::run(args).await,
             Command::Recover(args) => recover::run(args).await,
-            // Handled above.
+            // These commands were handled above, without a runtime.
             Command::Health(_)
             | Command::Restore(_)
             | Command::Compact(_)

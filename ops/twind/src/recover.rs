@@ -52,7 +52,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     });
     writeln!(std::io::stdout(), "{line}").context("failed to write the result")?;
 
-    // Printed even without a terminal, since a script's log is read after a failure.
+    // Print this advice even without a terminal, since an operator reads a script's log after a failure.
     eprintln!(
         "start a node on {} and join new nodes to it. Never start a node of the old cluster again: its other members could still form a \
          majority, and two clusters would accept reports from the stores' gateways. {} is unchanged",

@@ -116,7 +116,8 @@ pub(crate) fn options(args: ServeArgs) -> anyhow::Result<NodeOptions> {
     Ok(options)
 }
 
-/// Builds the peer options from the command line. An existing member's join token file may have been deleted.
+/// Builds the peer options from the command line. Does not read the join token file of an existing member, since the
+/// file may have been deleted.
 fn peer(args: &ServeArgs) -> anyhow::Result<Option<PeerOptions>> {
     let Some(addr) = args.peer else { return Ok(None) };
     let is_member = args.data_dir.join(MEMBER_FILE).exists();

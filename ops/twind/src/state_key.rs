@@ -13,19 +13,20 @@ use twin_small_file::read_small_text;
 const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 /// The name of the key's credential, as in `LoadCredential=state.key:...` or `LoadCredentialEncrypted=`.
 const CREDENTIAL: &str = "state.key";
-/// Maximum size of the key file. A key has 64 digits.
+/// Maximum size of the key file. A key has 64 hexadecimal digits.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// Sealing what is on the disk.
+/// Encryption at rest.
 #[derive(Debug, Args)]
 pub(crate) struct StateKeyArgs {
-    /// Encrypt all twin values and the Raft log on disk, not just the CA's key. Must be set from the data directory's
-    /// first start. Ids of twins, sites and gateways stay unencrypted. Requires a state key
+    /// Encrypt all twin values and the Raft log on disk, not just the CA's private key. Cannot be turned on later: set
+    /// it from the first start on a new data directory. Ids of twins, sites and gateways stay unencrypted. Requires a
+    /// state key
     #[arg(long, env = "TWIND_ENCRYPT_STATE")]
     pub(crate) encrypt_state: bool,
-    /// File containing the state key, which encrypts the CA's private key in the data directory: 64 hexadecimal digits,
-    /// as from `openssl rand -hex 32`. Must be readable only by its owner. Alternatively, set TWIND_STATE_KEY or
-    /// provide the systemd credential `state.key`
+    /// File containing the state key, which encrypts the CA's private key in the data directory. The key is 64
+    /// hexadecimal digits, such as from `openssl rand -hex 32`. The file must be readable only by its owner.
+    /// Alternatively, set TWIND_STATE_KEY or provide the systemd credential `state.key`
     #[arg(long, value_name = "FILE", env = "TWIND_STATE_KEY_FILE")]
     state_key_file: Option<PathBuf>,
     /// The state key from the environment. There is no flag for it, because other processes can read command lines.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use twin_node::Node;
 use twin_systemd::NotifySocket;
 
-/// How long a send may block if the supervisor does not read its socket. The message is then dropped; periodic messages
-/// are repeated at their next tick.
+/// How long a send may block if systemd does not read its socket. The message is then dropped; periodic messages are
+/// repeated at their next tick.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of pings per supervisor timeout, so that one late ping does no harm.
+/// Number of pings per watchdog timeout, so that one late ping does no harm.
 const PINGS_PER_TIMEOUT: u32 = 3;
 
-/// Interval at which a supervisor is told that startup is still in progress.
+/// Interval at which systemd is told that startup is still in progress.
 const START_PING: Duration = Duration::from_secs(10);
 
 /// Notifies systemd, if it supervises the node.

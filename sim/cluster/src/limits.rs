@@ -35,7 +35,8 @@ pub(crate) const IMPATIENT_ONE_IN: u32 = 4;
 pub(crate) const FURTHER_NODES_MAX: usize = 5;
 /// How long to wait for the cluster to consider a lost node offline, including a margin.
 pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(6);
-/// How long the cluster gets to heal before the operator runs `doctor`, which tolerates a leaderless cell for 30 s.
+/// How long the cluster gets to heal before the operator runs `doctor`. It exceeds the 30 s for which `doctor`
+/// tolerates a leaderless cell.
 pub(crate) const SELF_HEALING_TIME: Duration = Duration::from_secs(40);
 /// Maximum rounds of following `doctor`'s advice: one to repair the first cell, one for the other cells, and one for a
 /// site move between cells.
@@ -45,6 +46,6 @@ pub(crate) const KILLS_MAX: u32 = 15;
 /// Maximum number of backups that a run restores. Each needs its own node.
 pub(crate) const BACKUPS_MAX: usize = 2;
 
-/// A search of at least this many seeds, with all workloads and faults, fails if one of the counted rare events never
-/// occurred.
+/// Minimum number of seeds from which a search with all workloads and faults fails if one of the counted rare events
+/// never occurred.
 pub(crate) const COVERAGE_SEEDS: u64 = 100;

@@ -14,8 +14,8 @@ use twin_node::telemetry::FILTER_DEFAULT;
 use twin_sim_kernel::{Host, now};
 use twin_workloads::ledger::event;
 
-/// Log message prefixes, and the rare events that they indicate. A long search fails if an event never occurs, as
-/// happens when its message is reworded.
+/// Log message prefixes, and the rare events that they indicate. A long search fails if an event never occurs, so
+/// rewording a log message requires updating its prefix here.
 pub(crate) const LOGGED_EVENTS: &[(&str, &str)] = &[
     ("leader is ready to commit", "election"),
     ("transferred leadership", "leadership transferred"),

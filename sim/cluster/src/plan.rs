@@ -26,7 +26,7 @@ pub struct Plan {
     pub small_budgets: bool,
     /// The number of additional counter devices in the first store. They have no rules.
     pub labels: usize,
-    /// Whether each store has a second gateway, and one uplink for both.
+    /// Whether each store has a second gateway, with both gateways sharing one uplink.
     pub shared_uplink: bool,
     /// Speedup factor that divides the cell controller's delays.
     pub controller_speedup: u32,
@@ -46,14 +46,14 @@ pub struct Plan {
     pub bug: Option<Bug>,
 }
 
-/// A planted bug.
+/// A bug that is injected deliberately, to verify that the checks detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Bug {
     /// Nodes acknowledge a change before it is committed.
     AckBeforeCommit,
-    /// A leader answers reads without confirming that it still leads.
+    /// A leader answers reads without confirming that it is still the leader.
     ReadWithoutProof,
-    /// The nodes' disks ignore syncs.
+    /// The nodes' disks report syncs as successful, but make nothing durable.
     LyingDisk,
 }
 
@@ -104,8 +104,8 @@ impl Plan {
             |name| Some(["a", "b", "c"][last_digit(name) % 3]),
             |name| Some(["eu/a", "eu/a", "eu/b", "us", "eu/c"][last_digit(name) % 5]),
         ];
-        // Only temporary nodes lack the flags, because a permanent leader without them would lock devices out
-        // indefinitely.
+        // Only temporary nodes run without `--mqtt` and `--sink-hosts`, because a permanent leader without these flags
+        // would lock devices out indefinitely.
         let lacks: [fn(&str) -> bool; 2] = [|_| false, |name| name.starts_with("extra")];
         Self {
             nodes,

@@ -20,7 +20,7 @@ pub(crate) fn expect_progress() {
 /// Runs a plan with random faults. Call it once, in a simulation. Panics if a check fails.
 pub fn run(plan: Plan) {
     if plan.is_impatient() {
-        // Recovering a cell may lose writes, which the workloads would report.
+        // Runs no workloads, because recovering a cell may lose writes, which their checks would report as failures.
         let plan = Plan { nodes: 3, cells: 1, stores: 4, workloads: Vec::new(), ..plan };
         return scenario(plan, faults::run_impatiently);
     }

@@ -56,7 +56,7 @@ impl Host {
         Ipv4Addr::new(127, 0, 0, self.0)
     }
 
-    /// Starts a process, and switches the host on.
+    /// Starts a process on this host, and powers the host on if it was off.
     pub fn spawn(self, main: impl FnOnce() + Send + 'static) -> Process {
         Process::spawn(self, main)
     }
@@ -90,7 +90,8 @@ impl Host {
         });
     }
 
-    /// Sets the behaviour of the link from this host to another. The opposite direction is a link of its own.
+    /// Sets the behaviour of the link from this host to `to`. The link in the opposite direction is configured
+    /// separately.
     pub fn set_link(self, to: Self, link: Link) {
         with(|kernel| kernel.network.set_link(self, to, link));
     }

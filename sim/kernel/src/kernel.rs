@@ -30,7 +30,7 @@ pub(crate) struct Kernel {
     time_limit: u64,
     /// The number of times that the running thread has read a clock since it was last scheduled.
     pub(crate) clock_reads: u32,
-    /// The one thread that is currently allowed to run. The time until it blocks or yields is its turn.
+    /// The only thread that is currently allowed to run. Its turn lasts until it blocks or yields.
     pub(crate) running: ThreadId,
     /// A thread that has exited, and that the next running thread must reap.
     pub(crate) ended: Option<libc::pthread_t>,
@@ -64,7 +64,7 @@ pub fn seed() -> u64 {
     with(|kernel| kernel.seed)
 }
 
-/// Runs `work` with the real C library.
+/// Runs `work` with the hooks disabled, so that its calls go to the real C library.
 pub(crate) fn outside<T>(work: impl FnOnce() -> T) -> T {
     let was_simulated = IS_SIMULATED.replace(false);
     let result = work();
@@ -72,7 +72,7 @@ pub(crate) fn outside<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs `work` on the kernel's state, with the real C library.
+/// Runs `work` on the kernel's state, with the hooks disabled so that its calls go to the real C library.
 pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     assert!(is_simulated(), "this thread does not belong to a simulation");
     outside(|| {
@@ -131,7 +131,8 @@ impl Kernel {
         timeout.map_or(NEVER, |timeout| self.hosts[self.host_id().index()].clock.deadline(self.now, timeout))
     }
 
-    /// Chooses the next thread. If none can run, time jumps to the next timer or packet.
+    /// Chooses the next thread to run. If no thread is runnable, time jumps to the next timer deadline or packet
+    /// arrival.
     pub(crate) fn step(&mut self) -> ThreadId {
         self.steps += 1;
         self.clock_reads = 0;

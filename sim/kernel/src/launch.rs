@@ -19,8 +19,8 @@ use tempfile::TempDir;
 pub(crate) const CHILD_VARIABLE: &str = "TWINMESH_SIMULATION";
 /// The environment variable that names a file to which trace events are written.
 pub(crate) const TRACE_VARIABLE: &str = "TWINMESH_TRACE";
-/// The path of the simulation's temporary folder. The folder is passed as standard input, so that paths are the same in
-/// every run.
+/// The path of the simulation's temporary folder. The folder's descriptor is passed as standard input, so that paths
+/// are the same in every run.
 pub(crate) const FOLDER: &str = "/proc/self/fd/0";
 pub(crate) const RESULT_FILE: &str = ".result";
 const OUTPUT_FILE: &str = ".output";
@@ -29,7 +29,7 @@ const OUTPUT_FILE: &str = ".output";
 const ALLOCATOR_SETTINGS: &str =
     "glibc.malloc.tcache_count=200:glibc.malloc.mmap_threshold=0x2000000:glibc.malloc.trim_threshold=0x10000000";
 
-/// The CPUs on which no simulation runs.
+/// The CPUs that are not currently running a simulation.
 static FREE_CPUS: LazyLock<Mutex<Vec<usize>>> = LazyLock::new(|| Mutex::new(usable_cpus()));
 static CPU_FREED: Condvar = Condvar::new();
 
@@ -142,7 +142,8 @@ fn without_address_randomisation<T>(spawn: impl FnOnce(bool) -> T) -> T {
 /// Returns the ids of as many CPUs as this process may keep busy. The list starts at an offset derived from the process
 /// id, to spread concurrent programs.
 fn usable_cpus() -> Vec<usize> {
-    // SAFETY: zero is the empty set, which outlives the calls, and the indexes are within it.
+    // SAFETY: a zeroed `cpu_set_t` is a valid empty set. The set outlives the calls, and the indexes are within its
+    // bounds.
     let allowed: Vec<usize> = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::sched_getaffinity(0, size_of_val(&set), &mut set);

@@ -10,12 +10,12 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 /// The duration of a scheduling step. It is not zero, so that time advances even in a loop that only yields.
 pub(crate) const STEP: u64 = MICROSECOND;
-/// After this many scheduling steps during which some thread was always runnable, each step takes [`BUSY_STEP`], so
-/// that a busy loop soon reaches its timeout.
+/// Number of consecutive scheduling steps with a runnable thread, after which each step takes [`BUSY_STEP`]. This lets
+/// a busy loop reach its timeout quickly.
 pub(crate) const BUSY_STEPS: u64 = 10_000;
 pub(crate) const BUSY_STEP: u64 = 50 * MICROSECOND;
-/// A thread that reads a clock this many times without yielding is assumed to be spinning or in a long computation. It
-/// is preempted, and time advances by [`LONG_TURN`].
+/// Maximum number of clock reads in one turn. A thread that reaches it is assumed to be spinning or in a long
+/// computation. The thread is preempted, and time advances by [`LONG_TURN`].
 pub(crate) const CLOCK_READS_PER_TURN: u32 = 200;
 pub(crate) const LONG_TURN: u64 = 2 * MILLISECOND;
 /// One wake-up in this many preempts the thread that issued it. More frequent preemption finds races sooner, but costs
@@ -33,7 +33,7 @@ pub(crate) const MAIN_STACK_BYTES: usize = 8 << 20;
 /// The initial value of the monotonic clocks. It is large, so that programs can subtract durations from the current
 /// time without underflow.
 pub(crate) const MONOTONIC_START: u64 = 1_000_000 * SECOND;
-/// The wall clocks start on 2027-01-15, at 08:00 UTC.
+/// The initial value of the wall clocks: 2027-01-15, 08:00 UTC.
 pub(crate) const WALL_START: u64 = 1_800_000_000 * SECOND;
 
 /// The first simulated descriptor number, above any real descriptor.

@@ -1,7 +1,7 @@
 //! Simulated processes: groups of threads, sockets and files that end together.
 //!
-//! A kill takes effect only once all threads are blocked. Simulated processes share the statics of libraries, and a
-//! killed thread would hold their locks for ever.
+//! A kill takes effect only once all threads are blocked. Simulated processes share the static variables of libraries,
+//! so a thread that was killed while holding a lock on one would never release that lock.
 
 use std::collections::BTreeSet;
 use std::os::fd::RawFd;
@@ -26,8 +26,7 @@ pub(crate) struct ProcessState {
 
 /// One run of a program on a [`Host`]. A thread belongs to its creator's process.
 ///
-/// Do not share objects of a process with others, except for plain data and channels: after a kill its locks may be
-/// held for ever.
+/// Share only plain data and channels between processes: a killed process may never release the locks that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process(ProcessId);
 
@@ -70,7 +69,7 @@ impl Process {
         with(|kernel| kernel.kill(self.0));
     }
 
-    /// Like `SIGSTOP`.
+    /// Suspends the process's threads, like `SIGSTOP`.
     pub fn pause(self) {
         await_idle();
         with(|kernel| {
@@ -78,7 +77,7 @@ impl Process {
         });
     }
 
-    /// Like `SIGCONT`.
+    /// Resumes a paused process, like `SIGCONT`.
     pub fn resume(self) {
         with(|kernel| {
             for thread in kernel.processes[self.0].paused.take().unwrap_or_default() {

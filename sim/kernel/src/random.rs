@@ -7,7 +7,7 @@ impl Random {
         Self(seed)
     }
 
-    /// Returns an independent stream, so that draws from one do not shift the other.
+    /// Returns an independent random stream. Drawing from either stream does not affect the other's values.
     pub(crate) fn fork(&mut self) -> Self {
         Self(self.next())
     }

@@ -24,7 +24,8 @@ impl Turn {
 
     pub(crate) fn take(&self) {
         outside(|| *self.given.wait_while(self.is_given.lock().unwrap(), |is_given| !*is_given).unwrap() = false);
-        // An ending thread still frees memory after its last turn, which must not race with this thread's allocations.
+        // Joins the last thread that exited. An exiting thread still frees memory after its last turn, which must not
+        // race with this thread's allocations.
         with(|kernel| {
             if let Some(handle) = kernel.ended.take() {
                 // SAFETY: the kernel creates every thread joinable, and joins it only here.
@@ -54,7 +55,7 @@ pub(crate) fn block(wait: Wait, deadline: u64) -> bool {
     with(|kernel| kernel.scheduler.threads[kernel.running].was_woken)
 }
 
-/// Repeats `attempt` after each wake-up until it has a result. Returns `None` at the deadline.
+/// Calls `attempt` again after each wake-up until it returns `Some`. Returns `None` if the deadline passes first.
 pub(crate) fn block_until<T>(
     wait: Wait,
     deadline: u64,
@@ -78,7 +79,8 @@ pub(crate) fn yield_now() {
     switch(|kernel| kernel.scheduler.make_runnable(kernel.running));
 }
 
-/// Yields at random. Called after the running thread has woken other threads, so that they sometimes run first.
+/// Yields with a small probability. Called after the running thread has woken other threads, so that they sometimes run
+/// first.
 pub(crate) fn maybe_preempt() {
     if with(|kernel| kernel.random.below(PREEMPTION_ONE_IN) == 0) {
         yield_now();

@@ -1,8 +1,8 @@
-//! Ports for a node that must know its address before it starts, or that restarts on the same address.
+//! Reserves ports for a node that must know its address before it starts, or that restarts on the same address.
 //!
-//! A port that the kernel chose for port 0 can go to any other socket as soon as it is closed. These ports lie below
-//! the ephemeral range. A process reserves them in blocks, by listening on a block's first port until it exits, so
-//! concurrent processes never share one.
+//! A port that the kernel chose for port 0 can be reassigned to any other socket as soon as it is closed, so the
+//! reserved ports lie below the ephemeral range. A process reserves them in blocks, by listening on a block's first
+//! port until it exits, so concurrent processes never share a block.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};

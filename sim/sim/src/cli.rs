@@ -29,9 +29,10 @@ pub(crate) enum Command {
     /// rows must be a header with a `timestamp` column. Rows are reported oldest first, with the timestamp as unparsed
     /// text.
     ///
-    /// A column whose first value is a number is reported as numbers, and any other as strings. Id columns, such as SIM
-    /// or article numbers, are also strings: those with leading zeros or integers beyond +-2^52. An empty cell, `n/a`
-    /// or `NaN` leaves the property unchanged. Rows without a measurement and unnamed columns are skipped.
+    /// A column is reported as numbers if its first value is a number, and otherwise as strings. Columns with leading
+    /// zeros or with integers beyond +-2^52, such as SIM or article numbers, are treated as ids and also reported as
+    /// strings. An empty cell, `n/a` or `NaN` leaves the property unchanged. Unnamed columns are skipped, and so are
+    /// rows without a measurement.
     ///
     /// Files are validated before anything is reported. Text in a numeric column, a row with the wrong number of cells,
     /// or a timestamp in a different format (as in a totals row) is an error, shown with file and line. If the invalid
@@ -76,12 +77,12 @@ pub(crate) enum DeadLettersCommand {
     List {
         #[command(flatten)]
         state: StateDirectoryArgs,
-        /// Print one JSON object per line, including the content of each dead letter (undeliverable message)
+        /// Print one JSON object per line, including the content of each refused message
         #[arg(long)]
         json: bool,
     },
-    /// Queue dead letters to be sent again. A letter is `outdated` if the device has since reported newer state; such
-    /// letters are replayed only by id
+    /// Queue dead letters to be sent again. A letter is `outdated` if it could overwrite newer state from the device;
+    /// --all skips such letters, so select them by id
     Replay {
         #[command(flatten)]
         state: StateDirectoryArgs,
@@ -134,7 +135,7 @@ impl DeadLettersCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// The node's gateway address, or a comma-separated list for a cluster
+    /// The address on which the node accepts gateways, or a comma-separated list for a cluster
     #[arg(long, value_name = "HOST:PORT,...", value_parser = nodes)]
     pub(crate) cluster: String,
     /// REST API URL, used to create the gateways; https if --ca is set [default: port 8080 of the first node]
@@ -178,10 +179,10 @@ pub(crate) struct SimulatedDeviceArgs {
     /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) devices: u32,
-    /// Prefix of the devices' twin ids; each further store in a cluster needs its own
+    /// Prefix of the devices' twin ids; each additional store in a cluster needs a different prefix
     #[arg(long, value_name = "TEXT")]
     pub(crate) id_prefix: Option<IdPrefix>,
-    /// Reports per second for the whole store [default: one per device]
+    /// Reports per second for the whole store [default: one per device per second]
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u32>,
     /// Give the gateways LAN addresses on loopback, so that they can share an uplink (see `twinctl site put --uplink`)
@@ -205,7 +206,7 @@ pub(crate) struct StoreGatewayArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
-    /// The node's gateway address, or a comma-separated list for a cluster
+    /// The address on which the node accepts gateways, or a comma-separated list for a cluster
     #[arg(long, value_name = "HOST:PORT,...", value_parser = nodes)]
     cluster: String,
     /// The gateway's credentials, from `twinctl gateway add`
@@ -214,7 +215,8 @@ pub(crate) struct ReplayArgs {
     /// The gateway's site; must match the credentials
     #[arg(long, value_name = "SITE")]
     site: SiteId,
-    /// Directory for the outbox and the replay positions [default: CREDENTIALS.replay beside the credentials]
+    /// Directory for the outbox and the replay's progress in each file [default: CREDENTIALS.replay beside the
+    /// credentials]
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// Rows per second across all files, or `max` to send as fast as the node commits
@@ -223,11 +225,12 @@ pub(crate) struct ReplayArgs {
     /// Maximum size of the outbox; the replay waits while it is full
     #[arg(long, value_name = "BYTES", default_value_t = OUTBOX_BYTES_MAX_DEFAULT, value_parser = clap::value_parser!(u64).range(OUTBOX_BYTES_MIN..))]
     outbox_bytes: u64,
-    /// The decimal separator of ambiguous files, in which 1.250 could also mean 1250
+    /// The decimal separator to assume if a file is ambiguous, such as when 1.250 could also mean 1250
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
-    /// Date each row by its timestamp (RFC 3339, UTC if it has no offset, or Unix seconds) for rules, series and sinks.
-    /// Other rows, and those before 2020 or more than five minutes ahead, are dated now and counted
+    /// Use each row's timestamp (RFC 3339, UTC if it has no offset, or Unix seconds) as its time in rules, series and
+    /// sinks. Rows whose timestamp is in another format, before 2020 or more than five minutes ahead get the current
+    /// time instead, and their number is reported
     #[arg(long)]
     use_timestamps: bool,
     /// LAN address on which this gateway relays the connections of the site's other gateways

@@ -20,7 +20,7 @@ use crate::replay::is_replays;
 /// The action to take on dead letters.
 #[derive(Clone, Debug)]
 pub enum Task {
-    /// Lists them one per line; with `json`, as objects that include the content.
+    /// Lists the dead letters, one per line. With `json`, each line is a JSON object that includes the content.
     List {
         /// Whether to print JSON.
         json: bool,

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum size of a state file that is read. It allows a few hundred bytes each for 100,000 devices.
+/// Maximum size of a state file that the simulator will read. It allows a few hundred bytes per device for 100,000
+/// devices.
 pub const STATE_FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum number of leading rows that are hashed to identify a recording. Different recordings often begin with the
 /// same few values, but this many equal values at equal times imply the same recording.
@@ -11,7 +12,7 @@ pub const BEGINNING_ROWS_MAX: u64 = 16;
 pub const ROWS_AT_ONCE_MAX: usize = 256;
 /// Maximum numeric `--rate`, in rows per second. For a higher rate, use `max`.
 pub const RATE_MAX: f64 = 1e9;
-/// After a stall (a full outbox, a sleeping laptop), the replay catches up on at most this much time in one burst.
+/// Maximum lag that a paced replay makes up in one burst after a stall, such as a full outbox or a suspended laptop.
 pub const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 /// Interval at which a paced replay checks how many rows are due.
 pub const PACE_TICK: Duration = Duration::from_millis(5);
@@ -31,12 +32,12 @@ pub const ROW_OVERHEAD_BYTES: usize = 128;
 /// How long a stopped replay keeps draining its outbox. The next run sends the rest.
 pub const STOP_DRAIN: Duration = Duration::from_millis(500);
 
-/// Interval at which the devices behind a simulated gateway are stepped.
+/// Interval at which a simulated gateway advances the simulation of its devices.
 pub const STORE_TICK: Duration = Duration::from_millis(100);
 /// Interval at which a simulated gateway commits its devices' measurements to the outbox, as one batch. Batching
 /// matters because the ten gateways of a simulated store share one disk, and each commit waits for the disk.
 pub const MEASURE_EVERY: Duration = Duration::from_millis(500);
-/// Maximum number of reports in one gateway's batch. Further due measurements are skipped.
+/// Maximum number of reports in one gateway's batch. Measurements beyond this limit are skipped.
 pub const REPORTS_AT_ONCE_MAX: usize = 4096;
 /// Maximum number of batches per gateway whose acks are awaited concurrently to measure latency.
 pub const MEASURED_BATCHES_MAX: usize = 256;
@@ -47,7 +48,7 @@ pub const HANDLED_MAX: usize = 4 * twin_gateway::limits::DEAD_LETTERS_MAX;
 pub const DEVICE_EVENTS_PER_S: f64 = 0.002;
 /// Shortest time that a device takes to apply a desired change.
 pub const APPLY_DELAY_MIN: Duration = Duration::from_millis(150);
-/// Longest time that a device takes to apply a desired change: an e-paper refresh.
+/// Longest time that a device takes to apply a desired change, which is the duration of an e-paper refresh.
 pub const APPLY_DELAY_MAX: Duration = Duration::from_millis(1200);
 /// Longest latency that is recorded without clamping.
 pub const LATENCY_MAX: Duration = Duration::from_secs(600);

@@ -24,8 +24,8 @@ use crate::store_gateway::{GatewayStatusLine, SAID_EVERY};
 /// Delay before a gateway that has exited is restarted: long enough for the user to see the other gateways continue
 /// without it.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// The startup period of a gateway process. An exit within it counts as a failed start, which a restart would only
-/// repeat.
+/// The startup period of a gateway process. An exit within this period, other than by a signal, counts as a failed
+/// start. The process is then not restarted, because it would fail again.
 const STARTED_AFTER: Duration = Duration::from_secs(3);
 /// A gateway process that prints nothing for this long is considered paused or hung.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ struct GatewayStatusBoard {
 struct LatestGatewayStatus {
     said: GatewayStatusLine,
     at: Duration,
-    /// Messages acked to this gateway's earlier processes.
+    /// The number of messages that were acked before this gateway's process was last restarted.
     acked_before: u64,
 }
 

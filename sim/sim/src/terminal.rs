@@ -31,8 +31,8 @@ struct LastProgressLine {
 }
 
 impl LastProgressLine {
-    /// Returns true if a progress line is due. A new reason for a stall is printed after the shorter interval
-    /// `REPORT_CHANGES_EVERY`.
+    /// Returns true if a progress line is due. A line is due after the shorter interval `REPORT_CHANGES_EVERY` if
+    /// `note` gives a new reason why the replay is stalled.
     fn is_due(&self, now: Duration, note: &str) -> bool {
         let since = now.saturating_sub(self.at);
         since >= REPORT_EVERY || (since >= REPORT_CHANGES_EVERY && !note.is_empty() && note != self.note)

@@ -21,8 +21,8 @@ use tokio::task::JoinSet;
 
 /// Longest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
-/// Idle timeout of a flow, after which the relay may close the sender's socket, as a NAT would. Flows would otherwise
-/// accumulate, because gateways use a new port for each connection.
+/// Idle timeout of a flow, after which the relay may close the socket that it opened for the sender, as a NAT would.
+/// Flows would otherwise accumulate, because gateways use a new port for each connection.
 const FLOW_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The directions in which a node is partitioned from the other nodes.
@@ -175,7 +175,7 @@ impl NodeRelay {
         let mut flows: HashMap<SocketAddr, Flow> = HashMap::new();
         let mut packet = vec![0; PACKET_BYTES_MAX];
         loop {
-            // The OS may report here that an earlier packet's destination was unreachable.
+            // Ignore receive errors: the OS may report here that an earlier packet's destination was unreachable.
             let Ok((length, other)) = self.others.recv_from(&mut packet).await else { continue };
             if !flows.contains_key(&other) {
                 flows.retain(|_, flow| flow.used_at.elapsed() < FLOW_IDLE_MAX);
@@ -276,7 +276,7 @@ mod tests {
         other.send_to(b"lost", wire).unwrap();
         node.send_to(b"heard", from).unwrap();
         other.recv_from(&mut packet).unwrap();
-        // Once the wire has counted the fourth packet, it has dropped the packet to the node.
+        // Before healing the partition, wait until the wire has counted all four packets, and so has dropped `lost`.
         while wires.state.lock().packets < 4 {
             std::thread::yield_now();
         }

@@ -111,7 +111,7 @@ impl Mailbox {
         self.replies.lock().iter().rfind(|(command, _)| line.starts_with(*command)).map(|(_, reply)| *reply)
     }
 
-    /// The recipients of all attempts so far, accepted or not.
+    /// The recipients of all delivery attempts so far, whether accepted or not.
     pub fn tried(&self) -> Vec<String> {
         self.tried.lock().clone()
     }

@@ -81,7 +81,7 @@ pub fn start(
     office
         .put("sinks/webhook", json!({"where": selection, "format": "webhook", "url": url, "send": ["alarm", "event"]}));
 
-    // Each edit of a definition makes the cells reload all definitions and sweep these twins.
+    // Each edit of a definition makes the cells reload all definitions and re-evaluate these twins.
     testbed.repeat(4000, move || {
         let limit = rand::random_range(0..100);
         let rule = json!({"where": selection, "when": format!("properties.reported.counter > {limit}"), "desired": {"limit": limit}});

@@ -18,7 +18,8 @@ use crate::office::is_transient;
 use crate::testbed::Testbed;
 
 const TWIN: &str = "called";
-/// After this many calls, all further calls only read, so that the call numbers fit in the behaviour's state.
+/// The maximum number of calls that may increment the counter, so that the call numbers fit in the behaviour's state.
+/// All later calls only read.
 const CALLS_MAX: u64 = 2500;
 /// Maximum number of attempts of a REST call.
 const ATTEMPTS_MAX: usize = 4;
@@ -34,7 +35,7 @@ export function add({ call, state }) {
 enum Outcome {
     Reply(u64),
     Refused(u64),
-    /// No attempt has had an effect.
+    /// No attempt of the call took effect.
     NotRun,
     Unknown,
 }
@@ -50,7 +51,7 @@ struct History {
     refused: BTreeSet<u64>,
 }
 
-/// The twin, and the history of its calls.
+/// The history of the calls to the counter's twin.
 #[derive(Default)]
 pub struct CalledCounter(Mutex<History>);
 

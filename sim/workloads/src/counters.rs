@@ -143,7 +143,8 @@ fn check_list(office: &Office, store: &str, devices: &[&Device]) -> Option<()> {
     }
 }
 
-/// Waits until a device's promised reports have arrived or were acknowledged, and returns its twin's last reading.
+/// Waits until a device's promised reports are all acknowledged or visible in its twin, and returns the twin's last
+/// reading.
 pub(crate) fn await_reports(office: &Office, device: &Device) -> Reading {
     let (Ok(last) | Err(last)) = poll(|| {
         let is_acknowledged = device.acknowledged() >= device.promised();

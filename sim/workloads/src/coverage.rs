@@ -34,7 +34,8 @@ use crate::testbed::{Testbed, pick};
 
 /// The deadline of the first law: four hours, divided by `SPEEDUP`.
 const NOTICED_WITHIN: Duration = Duration::from_secs(4 * 3600 / SPEEDUP as u64);
-/// A settling period that exceeds a short lapse's delay plus the delivery of its e-mail.
+/// Time to wait for alarms to settle. Longer than the alarm delay of a short lapse plus the time to deliver the alarm's
+/// e-mail.
 const QUIET: Duration = Duration::from_secs(9);
 
 /// The external services and run conditions of the workload.
@@ -82,8 +83,8 @@ impl Chain {
     /// Installs two chillers per ingestion path, one monitored by a watch and one by a rule. Each store gets two
     /// chillers with posted readings.
     ///
-    /// Also adds a check for after a restore, which drives every chiller's temperature past a limit and expects each to
-    /// be noticed.
+    /// Also registers a check that runs after a restore. The check drives every chiller's temperature past a limit and
+    /// expects each chiller to be noticed.
     pub fn install(testbed: &'static Testbed, options: Options) -> &'static Self {
         let first = &testbed.stores[0];
         let mut chillers = Vec::new();
@@ -274,7 +275,8 @@ impl Chain {
         {
             let data = &message["data"];
             let key = (data["name"].as_str().unwrap_or_default().to_owned(), String::new());
-            // The sink receives all site alarms anyway, so only an escalation step counts.
+            // The sink receives all site alarms regardless of the escalation policy, so count only `repeated` messages,
+            // which are escalation steps.
             if data["change"] == "repeated" && data["details"].to_string().contains(&chiller.name) {
                 known.insert(key);
             } else if data["change"] == "cleared" && data["ending"] != "superseded" {

@@ -25,7 +25,8 @@ pub struct Device {
     pub(crate) promised_events: Mutex<Vec<u64>>,
     /// The highest version that a reader or an observer has seen.
     seen: AtomicU64,
-    /// Number of duplicated reports already counted as violations, since every later reading shows them again.
+    /// Number of duplicated reports already counted as violations. Every later reading shows the same duplicates, which
+    /// must not be counted again.
     doubled: AtomicU64,
     missing: AtomicU64,
 }
@@ -69,8 +70,8 @@ impl Reading {
         self.version.saturating_sub(self.counter + 1)
     }
 
-    /// Counts the reports up to `last` that took no effect: reports beyond the counter, and reports missing from the
-    /// version.
+    /// Counts the reports up to `last` that had no effect: those numbered above the twin's counter, and those that did
+    /// not increment its version.
     pub(crate) fn missing(self, last: u64) -> u64 {
         last.max(self.counter).saturating_sub(self.counter.min(self.version.saturating_sub(1)))
     }

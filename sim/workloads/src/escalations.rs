@@ -1,10 +1,10 @@
 //! Alarms that stay open, a policy whose steps go to the webhook of [`crate::alarms`], and an operator who acknowledges
 //! some of the alarms.
 //!
-//! The sink receives these alarms anyway, so each step is one `repeated` message, in the same queue as the
-//! acknowledgement. **An unacknowledged alarm triggers each step once, and no step follows an acknowledgement.**
+//! The webhook's sink also receives these alarms directly, so each step is one `repeated` message, in the same queue as
+//! the acknowledgement. **An unacknowledged alarm triggers each step once, and no step follows an acknowledgement.**
 //!
-//! [`delivery`] has a further policy, whose routes fail.
+//! [`delivery`] tests another policy, whose delivery routes fail.
 
 pub mod delivery;
 

@@ -26,9 +26,9 @@ pub struct Settings {
     pub clock: fn() -> Duration,
     /// The pause between two attempts of a request or a probe.
     pub retry_pause: Duration,
-    /// Whether the first violation panics. Otherwise violations are counted.
+    /// Whether the first violation causes a panic. Otherwise violations are only counted.
     pub stops_at_violation: bool,
-    /// Called at each rare event, on the thread that has noticed it.
+    /// Called for each rare event, on the thread that records the event.
     pub on_event: fn(),
 }
 

@@ -33,7 +33,7 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    /// `ca` is the cluster's CA certificate, in PEM.
+    /// Creates the set of listeners. `ca` is the cluster's CA certificate, in PEM.
     pub fn new(addresses: Vec<SocketAddr>, ca: &str) -> Self {
         let mut config = client_config(ca).expect("the CA is valid");
         config.alpn_protocols = vec![b"mqtt".to_vec()];

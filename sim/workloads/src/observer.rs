@@ -25,7 +25,7 @@ struct Observer {
 struct ObservedTwin {
     device: &'static Device,
     version: u64,
-    /// Whether a gap was announced since `version`.
+    /// Whether the event stream has announced a gap since `version` was observed.
     may_skip: bool,
     events: BTreeSet<u64>,
 }

@@ -9,9 +9,9 @@ use crate::json::items;
 use crate::ledger::retry;
 use crate::testbed::pick;
 
-/// A client gives up on a connection after this time.
+/// Timeout for establishing a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A client gives up on a response after this time.
+/// Timeout for receiving a response.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client that sends each attempt to a random node. Paths are relative to `/api/v1/`, and a `null` body means no
@@ -106,7 +106,7 @@ impl Office {
     }
 }
 
-/// Returns whether a fault can explain an error.
+/// Returns true if the error is transient, and so may be the result of an injected fault.
 pub fn is_transient(error: &Error) -> bool {
     error.problem().is_none_or(|problem| matches!(problem.status, 408 | 429 | 500..))
 }

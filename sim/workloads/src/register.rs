@@ -22,7 +22,7 @@ const PATH: &str = "twins/register";
 
 #[derive(Default)]
 struct History {
-    /// The highest version of any operation that has returned.
+    /// The highest twin version that any completed operation has returned.
     completed: u64,
     /// The highest completed version at the time each write was sent, indexed by the written value.
     sent: Vec<u64>,
@@ -94,13 +94,13 @@ impl Register {
         register
     }
 
-    /// Returns the highest version of any operation that has returned.
+    /// Returns the highest twin version that any completed operation has returned.
     pub fn completed(&self) -> u64 {
         self.history.lock().completed
     }
 
-    /// Reads and writes through a node on a new thread, so that a paused leader resumes with pending reads that were
-    /// sent after its successor's writes.
+    /// Starts a thread that reads and writes through `node`. If that node is a paused leader, it then resumes with
+    /// pending reads that were sent after the new leader's writes.
     pub fn spawn_client(&'static self, node: usize) {
         std::thread::spawn(move || self.read_and_write(node));
     }

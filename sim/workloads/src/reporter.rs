@@ -25,14 +25,14 @@ const REPORTS_PER_EVENT: u64 = 4;
 pub struct Pace {
     /// The range of the random interval between two reports. A device that falls behind schedule catches up.
     pub interval: RangeInclusive<Duration>,
-    /// Whether some reports are followed by an event. Events reveal an immediate duplicate, whereas a report that is
-    /// immediately duplicated does not change the twin.
+    /// Whether some reports are followed by an event. Events can reveal a message that is applied twice in a row;
+    /// reports cannot, because repeating a report does not change the twin.
     pub has_events: bool,
 }
 
 /// Sets the gateway options that counting devices need.
 pub fn configure(options: &mut Options) {
-    // Merged reports would count as missing.
+    // Disable coalescing, because the checks would count merged reports as missing.
     options.coalesce = false;
     options.wait_at_cap = true;
 }

@@ -11,7 +11,7 @@ use crate::ledger::{check, event};
 use crate::office::{Office, is_transient};
 use crate::testbed::{Testbed, pick};
 
-/// The number in the cart's current id.
+/// The numeric suffix of the current id of the cart, the device that is swapped.
 static CART: AtomicU64 = AtomicU64::new(0);
 
 fn carts(office: &Office) -> Vec<Value> {

@@ -80,7 +80,7 @@ impl Testbed {
         self.final_checks.lock().push(Box::new(check));
     }
 
-    /// Adds a check that runs alone after the final checks, with a deadline of its own.
+    /// Adds a check that runs after the final checks, with its own deadline and not concurrently with any other check.
     pub(crate) fn add_phase(&self, check: impl FnOnce() + Send + 'static) {
         self.phases.lock().push(Box::new(check));
     }
@@ -136,7 +136,7 @@ fn run_all(checks: &Checks) {
     join_all(checks.into_iter().map(std::thread::spawn).collect());
 }
 
-/// Waits for threads. The driver's panic hook has recorded any failure.
+/// Joins the threads, ignoring their panics, which the driver's panic hook has already recorded.
 pub fn join_all(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
         drop(thread.join());

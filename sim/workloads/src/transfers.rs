@@ -35,9 +35,10 @@ pub const REPLAYED: &str = "transaction replayed";
 pub struct Options {
     /// The number of clients. There are twice as many accounts.
     pub clients: usize,
-    /// The mean pause between two transfers of a client.
+    /// The mean pause between two transfers of a client, in milliseconds.
     pub pause_ms: u64,
-    /// Returns whether the next transfer gets an idempotency key. A twin keeps only eight keys in five minutes.
+    /// Returns whether the next transfer gets an idempotency key. A twin accepts only eight idempotency keys within
+    /// five minutes.
     pub wants_key: fn() -> bool,
 }
 
@@ -73,7 +74,7 @@ fn check_sum(office: &Office, accounts: usize) -> Vec<i64> {
 
 struct Teller {
     client: Client,
-    /// The client's name. Each transfer writes its serial number to the payer's tag of this name.
+    /// The client's name. Each transfer stores its serial number on the paying twin, in a tag with this name.
     name: String,
     serial: u64,
     /// The expected balance of each account, according to the committed transfers of all clients.
@@ -103,10 +104,10 @@ impl Teller {
     }
 
     /// Retries a transaction until it commits or a precondition fails. The etags ensure that at most one attempt
-    /// commits, and that no attempt commits later.
+    /// commits, and that no attempt commits after this method returns.
     ///
-    /// Returns whether the transaction committed, or `None` if an earlier attempt without a key may have caused the
-    /// precondition failure.
+    /// Returns whether the transaction committed, or `None` if an earlier attempt without an idempotency key may have
+    /// caused the precondition failure.
     fn submit(&self, updates: &[(&str, Update)], mut key: Key) -> Option<bool> {
         let mut is_in_doubt = false;
         let transacted = retry("transferring", || match self.client.transact(updates, &key) {

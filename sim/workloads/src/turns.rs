@@ -53,8 +53,8 @@ const ADDER_SCRIPT: &str = "function turn({ message: { payload }, now, state }) 
     } };
 }";
 
-/// Defines both behaviours, for the devices of a store whose id starts with `prefix`. Must be called before the devices
-/// report.
+/// Creates the adder in `store`, and defines its behaviour and the counting behaviour for the devices whose id starts
+/// with `prefix`. Must be called before the devices report.
 pub fn start(testbed: &'static Testbed, store: &'static str, prefix: &str, devices: &'static [Device]) {
     let office = &testbed.office;
     office.put(&format!("twins/{ADDER}"), json!({ "site": store }));

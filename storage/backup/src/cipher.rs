@@ -15,7 +15,7 @@ pub const SALT_BYTES: usize = 32;
 /// The purpose label that is used in deriving a backup's key.
 pub const SEAL_PURPOSE: &str = "backup";
 
-/// Reads a salt in hexadecimal, as the manifest holds it.
+/// Parses a salt from its hexadecimal form in the manifest.
 pub fn parse_salt(text: &str) -> Option<Vec<u8>> {
     if text.len() != 2 * SALT_BYTES || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;

@@ -34,8 +34,8 @@ pub struct BackupManifest {
     /// The salt of the key that seals the following frames, in hexadecimal; `None` if the backup is not sealed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<String>,
-    /// The pinned sites, by cell. A restore cannot keep these pins. A sealed backup lists the cells without their
-    /// sites, since its manifest is not encrypted.
+    /// The sites that are pinned to each cell. A restore cannot keep these pins. A sealed backup lists the cells
+    /// without their sites, since its manifest is not encrypted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pins: BTreeMap<String, Vec<String>>,
 }

@@ -97,7 +97,8 @@ impl<'a> Cell<'a> {
         self.currency().is_some() || cents.is_some_and(|text| Cell { text, ..self }.spelling().is_some())
     }
 
-    /// Treats an amount as a number if its whole column uses the same currency.
+    /// Marks an amount to be parsed as a number if `has_currency` is set, which means that its whole column uses the
+    /// same currency.
     pub(crate) fn in_column(self, has_currency: bool) -> Self {
         let is_amount = has_currency && self.kind != CellKind::Masked && self.currency().is_some();
         if is_amount { Self { kind: CellKind::Amount, ..self } } else { self }

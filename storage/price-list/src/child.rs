@@ -27,7 +27,7 @@ use crate::workbook;
 /// The hidden subcommand for which a program must call [`child_main`].
 pub const SUBCOMMAND: &str = "workbook-reader";
 
-/// The `columns` and `sheet` fields of `ListOptions`.
+/// The request that the parent sends to the child: the `columns` and `sheet` fields of `ListOptions`.
 type ChildRequest = (Vec<String>, Option<String>);
 
 /// A list file that is safe to parse in this process: the remaining parsing cost is proportional to its size.
@@ -115,7 +115,8 @@ fn too_costly() -> ListProblem {
     ListProblem::new("too-large", detail)
 }
 
-/// Parses the workbook on standard input. Call this for [`SUBCOMMAND`] before any runtime starts, and then exit.
+/// The entry point of the child process: parses the workbook on standard input. Call this when the program is run with
+/// [`SUBCOMMAND`], before any runtime starts, and then exit.
 pub fn child_main() -> ExitCode {
     serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
@@ -133,7 +134,8 @@ fn serve() -> io::Result<()> {
     output.flush()
 }
 
-/// Lowers this process's limits. The child does this itself, because the parent's `pre_exec` hook would be unsafe code.
+/// Lowers this process's resource limits. The child does this itself, because a `pre_exec` hook in the parent would
+/// require unsafe code.
 fn confine() -> io::Result<()> {
     // If memory runs out, the kernel should kill the child rather than its parent. Optional, as /proc may be read-only.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");

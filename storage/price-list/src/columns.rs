@@ -1,4 +1,4 @@
-//! The role of each column, from its header and the options.
+//! Determines each column's role from its header and the options.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use crate::problem::{ListProblem, quoted};
 pub struct ListField {
     /// Whether the property is in `tags` rather than `desired`.
     pub is_tag: bool,
-    /// The path in that section.
+    /// The property's path within `tags` or `desired`.
     pub path: Path,
 }
 

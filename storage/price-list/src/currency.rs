@@ -1,13 +1,14 @@
 //! Amounts of money, such as `2,49 €` or `-$3`.
 
-/// ISO codes and local abbreviations. Minor units such as `ct` are missing on purpose: `99 ct` is not the price 99.
+/// ISO currency codes and local abbreviations. Minor units such as `ct` are omitted on purpose: `99 ct` is not the
+/// price 99.
 const CURRENCIES: &str = "EUR USD GBP CHF CAD AUD NZD JPY CNY HKD SGD INR KRW SEK NOK DKK ISK PLN CZK HUF RON BGN RSD TRY UAH RUB ILS AED SAR \
     ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs RM 円 元";
 
 /// Is this the sign or the name of a currency?
 pub fn is_currency(text: &str) -> bool {
     let is_sign = |c| matches!(c, '£' | '¥' | '฿' | '￥' | '\u{20a0}'..='\u{20c0}');
-    // A country may precede the dollar sign, as in `US$` and `R$`.
+    // A country code may precede the dollar sign, as in `US$` and `R$`.
     let is_country = |letters: &str| letters.len() <= 2 && letters.bytes().all(|byte| byte.is_ascii_uppercase());
     text.strip_suffix(is_sign) == Some("")
         || text.strip_suffix('$').is_some_and(is_country)

@@ -30,7 +30,8 @@ pub(crate) fn is_date_or_time(text: &str) -> bool {
     )
 }
 
-/// Could the cell be a date from 1927 to 9999, counted in days since 1900, or a time as a fraction of a day?
+/// Returns true if the cell could be a spreadsheet serial number: a date from 1927 to 9999 as days since 1900, or a
+/// time as a fraction of a day.
 pub(crate) fn is_serial_number(cell: Cell<'_>) -> bool {
     let is_serial = |mark| match cell.number(Some(mark)) {
         Some(Value::Number(Number::Integer(days))) => matches!(days, 0 | 10_000..2_958_466),

@@ -46,7 +46,7 @@ impl HeldType {
 /// A summary of the values that the selected twins hold in one property.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldValues {
-    /// Each type that occurs, with a twin that holds it.
+    /// Each type that the property has in any twin, paired with the id of one such twin.
     stored: Vec<(HeldType, String)>,
     /// The types held in `reported`, for twins that lack the desired property.
     reported: Vec<(HeldType, String)>,
@@ -54,7 +54,7 @@ pub struct HeldValues {
     pub(crate) other_case: Option<Vec<Box<str>>>,
     /// The path of an existing property whose name differs from the column's by a typo.
     pub(crate) similar: Option<Vec<Box<str>>>,
-    /// A twin that holds or reports a date or a time as text, followed by that value in parentheses:
+    /// The id of a twin that holds or reports a date or a time as text, followed by that value in parentheses:
     /// `label-1 (2027-01-05)`. The value has no field of its own, because earlier releases refuse a summary with more
     /// fields.
     pub(crate) dated_twin: Option<String>,

@@ -2,8 +2,9 @@
 //!
 //! [`PriceList::read`] finds the header and the role of each column. The caller then looks up the twins, and collects
 //! the [`HeldValues`] of each column. From these, [`PriceList::column_readings`] gives each column one type and one
-//! number format, with which [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a
-//! workbook in a child process. [`Table`] reads every other kind of table, with the same cells.
+//! number format, with which [`PriceList::patches`] converts a row. A node first passes the file to [`UnpackedFile`],
+//! which parses a workbook in a child process. [`Table`] reads tables other than price lists, and interprets cells in
+//! the same way.
 //!
 //! **Invariant:** nothing is guessed. An ambiguous file or column is a [`ListProblem`] that rejects the whole list. A
 //! cell that does not fit its column rejects only its line.

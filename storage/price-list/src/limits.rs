@@ -32,13 +32,13 @@ pub const SHEETS_MAX: usize = 32;
 /// Address space limit of the process that parses a workbook. It covers the file, its shared strings, and the sheet
 /// while its buffers grow.
 pub const CHILD_MEMORY_BYTES_MAX: u64 = 1 << 30;
-/// CPU time limit of the workbook parser, in seconds: a few times the cost of a million rows.
+/// CPU time limit of the workbook parser, in seconds: a few times as long as parsing a million rows takes.
 pub const CHILD_CPU_S_MAX: u64 = 40;
 /// Wall-clock timeout of the workbook parser, which may get little CPU time on a busy machine.
 pub(crate) const CHILD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum size of the workbook parser's reply: a sheet's text, plus the largest encodings of its cells and rows.
 pub(crate) const CHILD_REPLY_BYTES_MAX: u64 = (FILE_BYTES_MAX + 7 * CELLS_MAX + 12 * ROWS_MAX) as u64;
-/// Maximum number of rejected lines that are reported individually. All are counted.
+/// Maximum number of rejected lines that are reported individually. Further rejected lines are only counted.
 pub const FAULTS_NAMED_MAX: usize = 100;
 /// Maximum length of a text that counts as a date. A timestamp with nanoseconds and an offset has 35 bytes.
 pub(crate) const DATE_BYTES_MAX: usize = 40;

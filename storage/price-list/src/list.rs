@@ -101,7 +101,7 @@ impl PriceList {
         self.key_in_sheet(self.rows[row])
     }
 
-    /// A row's key for a message, such as `site lyon, tags.sku 4711`.
+    /// Describes a row's key for an error message, as in `site lyon, tags.sku 4711`.
     pub fn describe_key(&self, row: usize) -> String {
         let names = self.key_columns.iter().map(|column| match &self.columns[*column].role {
             ColumnRole::Key(path) => format!("tags.{}", path.keys().join(".")),
@@ -116,7 +116,7 @@ impl PriceList {
         self.rows.binary_search_by(|row| self.key_in_sheet(*row).cmp(key.iter().map(String::as_str))).ok()
     }
 
-    /// The lines that were left out because of their keys.
+    /// The lines that were rejected because their key is invalid or duplicated, or because they are too large.
     pub fn faults(&self) -> &LineFaults {
         &self.faults
     }
@@ -186,8 +186,8 @@ impl PriceList {
         if problems.is_empty() { Ok(readings) } else { Err(problems) }
     }
 
-    /// Returns a problem for each key column whose header is a near miss of an existing tag. `held` has an entry for
-    /// each tag of [`Self::keys`].
+    /// Returns a problem for each key column whose header differs from an existing tag only in case or by a typo.
+    /// `held` has an entry for each tag of [`Self::keys`].
     pub fn misnamed_keys(&self, held: &[HeldValues]) -> Vec<ListProblem> {
         let keys = self.columns.iter().filter_map(|column| {
             let ColumnRole::Key(path) = &column.role else { return None };

@@ -6,7 +6,7 @@ use twin_table_file::DecimalSeparator;
 
 use crate::sheet::{Cell, CellKind};
 
-/// A number is an outlier if it exceeds the largest other number by this factor.
+/// A number is an outlier if it is more than this many times the largest other number.
 const OUTLIER_TIMES: f64 = 3.0;
 
 /// The magnitude of a set of numbers.

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use crate::currency::is_currency;
 
-/// A format: up to three sections for numbers, and one for text.
+/// A number format: up to three sections for numbers, and one for text.
 #[derive(Debug)]
 pub(crate) struct NumberFormat {
     numbers: Vec<Section>,
@@ -22,7 +22,7 @@ pub(crate) struct Section {
     currency: String,
     /// The literal text before the value.
     pub(crate) prefix: String,
-    /// The placeholders and marks, such as `#,##0.00`; `G` for `General`, and `@` for text.
+    /// The digit placeholders and separators, such as `#,##0.00`; `G` for `General`, and `@` for text.
     pub(crate) pattern: String,
     /// The literal text after the value.
     pub(crate) suffix: String,

@@ -91,7 +91,7 @@ impl LineFaults {
         self.count
     }
 
-    /// The first faults, by line.
+    /// The faults with the lowest line numbers, in line order.
     pub fn first(&self) -> &[ListProblem] {
         &self.first
     }

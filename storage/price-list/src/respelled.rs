@@ -76,7 +76,7 @@ pub(crate) fn has_time_form(text: &str, held: &str) -> bool {
         (time[..end].replace(|c: char| c.is_ascii_digit(), "9"), end < time.len())
     };
     let [(own, has_zone), (usual, usually_has_zone)] = [text, held].map(shape);
-    // Hours without a leading zero may have one or two digits.
+    // If the hour in `held` has a single digit, the hour in `text` may have one or two.
     has_zone == usually_has_zone && (own == usual || own == usual.replacen("9:", "99:", 1))
 }
 

@@ -39,7 +39,7 @@ fn shown_text(text: &str, format: &NumberFormat) -> (String, CellKind) {
 
 /// Writes a date, a time of day or a duration as in ISO 8601.
 fn shown_time(serial: f64, format: &NumberFormat, is_1904: bool) -> (String, CellKind) {
-    // Beyond the year 9999, spreadsheets show no date either.
+    // Spreadsheets show no date for a negative serial number, or beyond the year 9999.
     if !(0.0..2_958_466.0).contains(&serial) {
         return ("#####".to_owned(), CellKind::Plain);
     }
@@ -112,7 +112,7 @@ fn exact_number(number: f64, section: &Section, adds_sign: bool) -> Option<(Stri
     };
 
     let sign = if number < 0.0 { "-" } else { "" };
-    // `0.-` shows a whole amount as `2.-`.
+    // The format `0.-` shows the whole amount 2 as `2.-`.
     let point = if section.pattern.ends_with('.') && !suffix.is_empty() { "." } else { "" };
     Some((format!("{sign}{prefix}{digits}{point}{suffix}"), kind))
 }

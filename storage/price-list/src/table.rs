@@ -85,7 +85,8 @@ impl Table {
         cells.filter(|(_, cell)| !cell.is_placeholder()).map(|(column, cell)| (column, cell.text))
     }
 
-    /// Whether this is a totals row. A site may be called `total`, but then its other cells are not all numbers.
+    /// Whether this is a totals row: its first non-empty cell is a word such as `total`, and its other cells are all
+    /// numbers. The second condition excludes the row of a site named `total`.
     fn is_totals(&self, row: usize) -> bool {
         let is_amount =
             |text: &str| text.trim_start_matches(['-', '(']).starts_with(|first: char| first.is_ascii_digit());
@@ -98,7 +99,8 @@ impl Table {
         let is_comment = self.sheet.cell(row, 0).text.starts_with("# ")
             && (self.filled(row).count() == 1 || self.sheet.width(row) != self.sheet.width(0));
         let is_rule = |text: &str| text.chars().all(|c| "-=:+ `".contains(c));
-        // If a row's only cell differs from its header in case, it may be an id rather than a repeated header.
+        // If a row's only cell matches its column's header except in case, the cell may be an id rather than a repeated
+        // header.
         let is_header = |(column, text): (usize, &str)| {
             let header = self.sheet.cell(0, column).text;
             text == header || text.eq_ignore_ascii_case(header) && self.filled(row).count() > 1
@@ -154,7 +156,7 @@ impl Table {
         Err(self.problem(row, format!("{} {fault}", quoted(cell.text))))
     }
 
-    /// A problem in a row.
+    /// Creates a `bad-table` problem at the line of `row`.
     pub fn problem(&self, row: usize, detail: impl Into<String>) -> ListProblem {
         ListProblem::new("bad-table", detail).at_line(self.line(row))
     }

@@ -77,7 +77,7 @@ fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
 }
 
 impl Table {
-    /// The values of a column, one for each of [`Self::rows`]. Its numbers may be followed by `unit`.
+    /// Parses the values of column `at`, one for each of [`Self::rows`]. Numbers may be followed by `unit`.
     ///
     /// # Errors
     /// The column has no single type or decimal mark.
@@ -118,7 +118,7 @@ impl Table {
             let Some(cell) = cell? else { return Ok(None) };
             let cell = if matches!(column_type, ColumnType::Number(_)) { cell.number() } else { cell.raw };
             Ok(Some(match convert(cell, &column, column_type).map_err(|problem| problem.at_line(line))? {
-                // pandas writes 3 as 3.0 in a column with empty cells.
+                // Convert whole floats to integers, because pandas writes 3 as 3.0 in a column with empty cells.
                 Value::Number(Number::Float(number)) => {
                     Value::Number(number.to_string().parse().map_or(Number::Float(number), Number::Integer))
                 }

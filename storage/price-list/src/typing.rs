@@ -13,7 +13,7 @@ use crate::problem::{ListProblem, quoted};
 use crate::respelled::{NumericDate, has_time_form, is_iso_date, may_be_date, proven_order, without_time};
 use crate::sheet::{Cell, CellKind};
 
-/// Whole numbers with this many digits are more often barcodes than amounts.
+/// A whole number with at least this many digits is more likely a barcode than an amount.
 const LONG_NUMBER_DIGITS: usize = 12;
 
 /// Headers that name a site, in lower case and without a following `id`, `no` or `nr`.
@@ -30,13 +30,13 @@ pub struct ColumnReading {
     pub role: &'static str,
     /// The property that a key column matches or a value column sets, such as `desired.price`.
     pub property: Option<String>,
-    /// The type of a value column, and its source: `option`, `twins` or `cells`.
+    /// The type of a value column, and the source that determined the type: `option`, `twins` or `cells`.
     pub value_type: Option<(ColumnType, &'static str)>,
     /// Do all of the column's numbers have the same currency?
     pub(crate) has_currency: bool,
 }
 
-/// A cell with its line.
+/// A cell with its line number.
 pub(crate) type LineCell<'a> = (u64, Cell<'a>);
 
 /// The evidence for a value column's type.
@@ -57,7 +57,7 @@ pub(crate) struct ColumnEvidence<'a, I> {
 }
 
 impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
-    /// The column's type, and its source.
+    /// Determines the column's type. Also returns the source that determined it: `option`, `twins` or `cells`.
     pub(crate) fn decide(&self) -> Result<(ColumnType, &'static str), ListProblem> {
         check_name(self.column, self.field, self.held)?;
         self.check_sites()?;
@@ -128,7 +128,8 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         let numbers = self.all_cells.clone().filter_map(|(_, cell)| number(cell));
         let usual =
             numbers.filter(|number| !is_serial_of_short_date(*number)).fold(self.held.magnitude, Magnitude::with);
-        // In a non-text column, a date rejects only its own line.
+        // Look for dates only in a text column. In any other column, a date is rejected later, and only its own line
+        // fails.
         let is_date = |text| {
             column_type == ColumnType::Text
                 && (is_short_date(text) || self.held.magnitude.has_fraction && is_date_or_time(text))
@@ -197,8 +198,9 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         Err(self.problem("serial-date", line, detail, &["ignore", "text"]))
     }
 
-    /// Determines the type of a text column, so that its dates keep the format of the dates that the twins hold. Dates
-    /// are converted only to ISO 8601, and only if the column's cells prove the order of day and month.
+    /// Chooses between `Text` and `Date` for a text column, so that its dates keep the format of the dates that the
+    /// twins hold. Dates are converted only to ISO 8601, and only if the column's cells prove the order of day and
+    /// month.
     fn type_of_dates(&self) -> Result<ColumnType, ListProblem> {
         let Some(held) = self.held.date() else { return Ok(ColumnType::Text) };
         let is_iso = is_iso_date(held);
@@ -221,7 +223,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         Err(self.problem("date-format", line, detail, choices))
     }
 
-    /// Infers the type of a property that no twin has yet from the column's cells.
+    /// Infers the type from the column's cells. Used if no twin has the property yet.
     fn type_of_cells(&self) -> Result<ColumnType, ListProblem> {
         let cells = || self.cells.clone();
         if cells().all(|(_, cell)| cell.boolean().is_some()) {
@@ -336,15 +338,15 @@ pub(crate) fn check_name(column: &Column, field: &ListField, held: &HeldValues) 
     let existing = format!("{}.{}", field.section().name(), keys.join("."));
     let detail = format!("the header differs only {difference} from the twins' property {existing}");
     let problem = ListProblem::new(code, detail).decided_by_column(&column.header, &[&existing]);
-    // Offer the header as written only for a value column, which may be meant to create a property. A key column for a
-    // tag that no twin has would select nothing.
+    // Suggest keeping the header's spelling only for a value column, which may be meant to create a property. A key
+    // column for a tag that no twin has would select nothing.
     let is_value = matches!(column.role, ColumnRole::Value(_));
     Err(if is_value { problem.decided_by_column(&column.header, &[&field.to_string()]) } else { problem })
 }
 
 /// Converts a non-placeholder cell to a value of `column_type`.
 pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) -> Result<Value, ListProblem> {
-    // No option is offered: reading the column as text would turn the numbers of all its other lines into text.
+    // Do not suggest an option: reading the column as text would also turn the numbers on all other lines into text.
     let conflict = |code, expected: &str| {
         ListProblem::new(code, format!("{} is not {expected}: correct the cell", quoted(cell.text)))
             .in_column(&column.header)
@@ -354,7 +356,8 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
         return Err(error_value(cell, column));
     }
     if cell.kind == CellKind::Labelled && matches!(column_type, ColumnType::Number(_)) {
-        // The format's text may be a unit, but may also scale the number, like `ct` or `k`.
+        // The text that the number format adds may be a unit, but may also scale the number, like `ct` or `k`. So treat
+        // the cell as `Rounded`.
         let sign = if cell.text.starts_with('-') { "-" } else { "" };
         let stored = format!("{sign}{}", cell.text.trim_matches(|c: char| !c.is_ascii_digit()));
         return convert(Cell { text: &stored, kind: CellKind::Rounded }, column, column_type);

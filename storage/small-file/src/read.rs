@@ -61,7 +61,7 @@ pub fn read_small_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFil
     bounded(open_regular(path)?, bytes_max)
 }
 
-/// Reads text like [`read_small_file`].
+/// Like [`read_small_file`], but returns UTF-8 text.
 pub fn read_small_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileError> {
     text(read_small_file(path, bytes_max)?)
 }
@@ -79,7 +79,7 @@ pub fn read_given_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFile
     unmarked(bounded(File::open(path)?, bytes_max)?)
 }
 
-/// Reads text like [`read_given_file`].
+/// Like [`read_given_file`], but returns UTF-8 text.
 pub fn read_given_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileError> {
     text(read_given_file(path, bytes_max)?)
 }

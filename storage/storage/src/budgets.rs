@@ -56,8 +56,9 @@ impl Backpressure {
     }
 }
 
-/// The node's memory and log usage, with their budgets. Check admission before proposing, and include the bytes already
-/// in flight: a proposed entry is never refused for lack of space.
+/// The node's memory and log usage, with their budgets. Callers must check admission before proposing an entry, and
+/// must include the bytes already in flight, because an entry that has been proposed is never refused for lack of
+/// space.
 #[derive(Debug)]
 pub struct StorageBudgets {
     dirty_bytes: AtomicU64,
@@ -190,7 +191,7 @@ impl StorageBudgets {
     }
 
     pub(crate) fn change_packed(&self, before: u64, now: u64) {
-        // A wrapping addition also handles a decrease.
+        // The wrapping arithmetic also works if `now` is less than `before`.
         self.packed_bytes.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 

@@ -4,15 +4,15 @@ use crate::open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES};
 
 /// A capability that an earlier release would mishandle.
 ///
-/// Nodes announce the newest state format that they read, and the names of their features. The features of format 5
-/// predate names: the format number implies them, and they need no row in the registry.
+/// Nodes announce the newest state format that they can read, and the names of the features that they support. The
+/// features of format 5 predate named features: the format number implies them, and they need no row in the registry.
 ///
 /// Later features have names, because a number would impose an order on independent features. The first use of a named
-/// feature raises the format to 6, which locks out releases that do not read names.
+/// feature raises the format to 6, which locks out releases that do not read feature names.
 ///
-/// Data that is not declared here is not guarded. An earlier release replicates unknown rows, and drops unknown fields
-/// when it rewrites a row. Depending on its age, it also aborts a backup that contains stored events, refuses to
-/// restore MQTT credentials or changes, and omits or refuses twins' histories.
+/// Data without a feature declared here is not protected from earlier releases. An earlier release replicates unknown
+/// rows, and drops unknown fields when it rewrites a row. Depending on its age, it also aborts a backup that contains
+/// stored events, refuses to restore MQTT credentials or changes, and omits or refuses twins' histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterFeature {
     name: &'static str,
@@ -33,7 +33,7 @@ impl ClusterFeature {
     ///
     /// History entries gain the author `rule`.
     pub const AUTOMATION: Self = Self::named("automation");
-    /// Series with `keep` or `decimals`, and the tasks of a move that copy their blocks.
+    /// Series with `keep` or `decimals`, and the tasks that copy these series' blocks during a site move.
     pub const SERIES_BLOCKS: Self = Self::named("series-blocks");
     /// Edits of `desired` on a store's boxes, with the tokens and rules that make them.
     ///
@@ -57,7 +57,7 @@ impl ClusterFeature {
     pub const WAVE_GATES: Self = Self::named("wave-gates");
     /// Changes and definitions with a condition that uses `VERSION()`.
     ///
-    /// An earlier agent skips a store rule that uses it in `when` or `until`.
+    /// An agent of an earlier release skips a store rule that uses `VERSION()` in `when` or `until`.
     pub const VERSION_COMPARISON: Self = Self::named("version-comparison");
     /// Price lists that resolve their twins by tags when the change starts, not when the list is uploaded.
     ///
@@ -90,7 +90,7 @@ impl ClusterFeature {
     pub const RECORD: Self = Self::named("record");
     /// Roles, sign-in, and tokens for groups of sites.
     ///
-    /// Tokens gain their group, and history entries the author `person`.
+    /// Tokens gain their group of sites, and history entries gain the author `person`.
     pub const PEOPLE: Self = Self::named("people");
     /// Notification policies, mutes, and the sinks that only policies use.
     pub const NOTIFICATION: Self = Self::named("notification");
@@ -104,10 +104,10 @@ impl ClusterFeature {
     ///
     /// Agendas (the twins' automation rows) gain the state of a device's messages.
     pub const MESSAGES: Self = Self::named("messages");
-    /// The expiry of values, and the alarms of lapses, late readings and directly connected devices.
+    /// The expiry of values, and alarms for lapses, late readings and directly connected devices.
     ///
-    /// The definitions gain the setting that enables coverage, agendas (the twins' automation rows) gain the phases of
-    /// late readings, and alarms gain their audience.
+    /// The definitions gain the setting that enables coverage, agendas (the twins' automation rows) gain the rules'
+    /// states for late readings, and alarms gain their audience (additional receivers).
     pub const COVERAGE: Self = Self::named("coverage");
     /// Behaviours that take calls, invoke methods, or are ES modules.
     ///
@@ -124,7 +124,8 @@ impl ClusterFeature {
     pub const CHAIN_EXCEPTIONS: Self = Self::named("chain-exceptions");
     /// Alarms with a custom `title`, `instruction` or `actions`, translations, and acknowledgements by link.
     pub const MANAGERS: Self = Self::named("managers");
-    /// Watches, the alarms of binding limits, and the members `maxAge`, `pages` and a step's `during`.
+    /// Watches, alarms for binding limits, the definition members `maxAge` and `pages`, and `during` in a policy's
+    /// steps.
     pub const LIMITS: Self = Self::named("limits");
     /// Templates whose `messages` have `history`.
     pub const STORED_READINGS: Self = Self::named("stored-readings");

@@ -43,7 +43,7 @@ pub enum CompactionError {
     /// A data file is missing or empty, so no node has run in this directory.
     #[error("{path} is missing or empty; give the data directory of a stopped node")]
     Missing {
-        /// A data file.
+        /// The missing or empty data file.
         path: PathBuf,
     },
     /// Another process has locked the data files.
@@ -112,7 +112,7 @@ fn replace(
 ) -> Result<(), CompactionError> {
     let failed = |cause| CompactionError::Copy { path: disk.path(file), cause };
     if let Err(cause) = disk.replace(file).map_err(redb::Error::from).and_then(write) {
-        // Empties the partial copy, which may have filled the disk.
+        // Calling `replace` again empties the partial copy, which may have filled the disk.
         let _ = disk.replace(file);
         return Err(failed(cause));
     }
@@ -126,8 +126,8 @@ fn copy_state(source: &Database, target: Box<dyn StorageBackend>) -> Result<(), 
     let mut copy = builder.create_with_backend(ChecksummedFile::new(target)?)?;
     let read = source.begin_read()?;
     for table in read.list_tables()? {
-        // redb can copy a table only if its key and value types are known, so try the types of all tables in a state
-        // file.
+        // redb can copy a table only if its key and value types are known, so try each pair of types that occurs in a
+        // state file.
         let name = table.name();
         let is_copied = copy_table::<&[u8], &[u8]>(&read, &copy, name)?
             || copy_table::<u32, &[u8]>(&read, &copy, name)?

@@ -78,7 +78,7 @@ pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
 pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 /// An entry of a group's log.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// An entry's payload: blank, our data or a membership.
+/// An entry's payload: blank, an `EntryData`, or a membership configuration.
 pub type EntryPayload = openraft::EntryPayload<EntryData, ReplicaId, Peer>;
 /// A membership and the log id of the entry that introduced it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;

@@ -47,7 +47,7 @@ impl DeferringFile {
             self.inner.write(run[0].0, &bytes.concat())?;
             let Some(held) = &mut *self.held.write() else { continue };
             for (offset, page) in run {
-                // The page may have been written again meanwhile.
+                // Keep holding the page if it was overwritten during the write.
                 if held.get(offset).is_some_and(|newest| Arc::ptr_eq(newest, page)) {
                     held.remove(offset);
                 }

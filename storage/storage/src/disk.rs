@@ -17,7 +17,7 @@ pub trait Disk: Debug + Send + Sync {
     /// another process has locked the file.
     fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// Opens an empty temporary file, with which [`Self::put_in_place`] will replace the existing one. Used for
+    /// Opens an empty temporary file, which [`Self::put_in_place`] later renames over the existing file. Used for
     /// compaction and for converting state files of earlier releases; a simulated disk needs neither.
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let _ = file;
@@ -45,7 +45,7 @@ pub struct DirectoryDisk {
 }
 
 impl DirectoryDisk {
-    /// Uses `directory`, which the first open creates with access for its owner only.
+    /// Creates a disk in `directory`. The first call of `open` creates the directory, accessible only to its owner.
     pub fn new(directory: impl AsRef<Path>) -> Self {
         Self { directory: directory.as_ref().to_path_buf() }
     }
@@ -98,7 +98,7 @@ impl DirectoryDisk {
         let all = (Bound::Included(0), Bound::Unbounded);
         let locked = match backend.try_lock_range(all.0, all.1) {
             Ok(locked) => locked,
-            // Without file locks, redb also proceeds unlocked.
+            // The file system does not support locks. Proceed without a lock, as redb does.
             Err(BackendError::Unsupported) => return backend.set_len(0),
             Err(BackendError::Io(error)) => return Err(error),
             Err(other) => return Err(io::Error::other(other)),
@@ -111,7 +111,8 @@ impl DirectoryDisk {
     }
 }
 
-/// If root created the file, gives it the owner of the file that it replaces, so that the node's user can open it.
+/// If root created the file `created`, changes its owner to the owner of `replaced`, so that the node's user can open
+/// it.
 #[cfg(unix)]
 fn inherit_owner(created: &std::fs::File, replaced: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt as _;

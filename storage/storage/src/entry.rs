@@ -1,4 +1,5 @@
-//! The data in an entry of a group's log: after-images of rows, chained per term.
+//! The data in an entry of a group's log: the new values (after-images) of rows, and the entry's position in its term's
+//! chain.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ impl fmt::Display for ChainLink {
     }
 }
 
-/// The after-image of a changed row.
+/// The after-image of a changed row: its complete new value, or its deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowChange {
     /// The key family.
@@ -69,7 +70,7 @@ pub enum EntryChange {
     /// Starts the chain in a new term, or restarts it after an entry that was refused or has an unknown outcome.
     /// Changes no row.
     Barrier,
-    /// Rows of one batch. Shared, so that log, replication and state hold one copy.
+    /// The row changes of one batch. Reference-counted, so that the log, replication and the state share one copy.
     Batch(Arc<Vec<RowChange>>),
 }
 

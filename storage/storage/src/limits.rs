@@ -5,14 +5,16 @@ use std::time::Duration;
 /// Maximum encoded size of one entry's rows. A typical entry is a batch of about 256 changes of 300-450 B. The limit
 /// leaves space for a few large documents, and keeps RPCs and log rounds small.
 pub const ENTRY_BYTES_MAX: u64 = 1024 * 1024;
-/// Bytes that a row costs in an entry besides key and value: family, array and length markers.
+/// Per-row overhead in a log entry, in bytes, besides key and value: the family, and MessagePack's array and length
+/// markers.
 pub const ENTRY_ROW_OVERHEAD_BYTES: u64 = 16;
 /// Maximum length of a row key. Our longest keys hold a site (64 bytes), a NUL, a twin id (128 bytes), a short prefix
 /// and numbers.
 pub const KEY_BYTES_MAX: usize = 256;
 
-/// Bytes of recent entries that each group caches in memory after they are durable. Applying entries and replicating to
-/// up-to-date followers read from this cache. It is cheap, because its buffers are shared with the dirty rows.
+/// Maximum size, in bytes, of each group's in-memory cache of recent durable entries. The cache serves reads for
+/// applying entries and for replicating to up-to-date followers. It is cheap, because its buffers are shared with the
+/// dirty rows.
 pub const LOG_TAIL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum bytes that a log read returns if openraft allows a partial result, as in replication. Also limits the buffer
 /// of an entry stream. Entries read from disk and from memory count toward the same limit.
@@ -34,10 +36,10 @@ pub const STEADY_WRITE_BYTES: u64 = 64 * 1024;
 pub const HASTY_WRITE_BYTES: u64 = 2 * 1024 * 1024;
 /// Rows that a checkpoint inserts into the B-tree between two pauses: about half a millisecond of work.
 pub const PACE_ROWS: u64 = 256;
-/// Longest pause after a checkpoint step. A pause normally lasts as long as the preceding step, but is capped because a
-/// longer step was itself delayed, rather than busy.
+/// Longest pause after a checkpoint step. A pause normally lasts as long as the preceding step. It is capped because a
+/// longer step has spent its time waiting rather than working.
 pub const PACE_REST_MAX: Duration = Duration::from_millis(5);
-/// Idle time after which pending committed ids and purges are written in a round of their own.
+/// Idle time of the log thread after which it starts a round just to write pending committed ids and purges.
 pub const LOG_IDLE_FLUSH_AFTER: Duration = Duration::from_millis(100);
 /// Log size above which the entries that a durable checkpoint covers are purged. Purging keeps startup after a crash
 /// fast, since it scans the whole log.
@@ -69,7 +71,8 @@ pub const JOURNAL_MARK_INTERVALS: u32 = 60;
 /// Size of a page of `state.redb`. Each changed row rewrites at least one page, which it may share with other changed
 /// rows.
 pub const STATE_PAGE_BYTES: u64 = 4096;
-/// Minimum bytes of pages in one part of a checkpoint, however small the cache is.
+/// Lower bound on the size of one part of a checkpoint, in bytes of pages. The size is otherwise derived from the cache
+/// size.
 pub const CHECKPOINT_PART_BYTES_MIN: u64 = 128 * 1024;
 /// Default memory for pages of `state.redb`: its cache, and the pages that a checkpoint is writing.
 pub const CACHE_BYTES: usize = 32 * 1024 * 1024;
@@ -100,13 +103,13 @@ pub const LOG_BYTES_FLOOR: u64 = 256 * 1024 * 1024;
 /// the remaining allowance would last about this many seconds. A snapshot of a million twins and the catch-up take
 /// about a minute on two busy cores.
 pub const LOG_PACE_HORIZON_S: u64 = 60;
-/// Lowest rate to which writes are throttled, in bytes of log per second: some 20,000 small updates.
+/// Lowest rate to which writes are throttled, in bytes of log per second: about 20,000 small updates per second.
 pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
 /// Alarms get 1/N of the budgets for dirty rows and for the log as extra headroom. Commands may overshoot a budget when
 /// their rows are larger than the size that was admitted, and alarms must fit above that too.
 pub const ALARM_HEADROOM_PART: u64 = 4;
-/// Free disk space below which only alarms are admitted. The writes admitted earlier (64 MiB at most) still fit into
-/// the log. A checkpoint may need more, and then waits.
+/// Free disk space below which only alarms are admitted. The reserve leaves room in the log for the writes already
+/// admitted (64 MiB at most). A checkpoint may need more space, and then waits for it.
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// Initial disk space of a node's files, besides the log's slots: two redb files of about 1 MiB, and room to rewrite
 /// them.
@@ -122,7 +125,7 @@ pub const DISK_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Retry delay suggested to a caller that was refused because dirty rows or the log exceed their budget. Short, because
 /// a checkpoint or purge is about to finish.
 pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
+/// Memory overhead of a dirty row besides its key and value: a tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
 /// Memory of a packed twin besides its rows: its slot, a reference count, and the allocator's rounding and gaps.
@@ -130,14 +133,16 @@ pub const PACKED_OVERHEAD_BYTES: u64 = 240;
 /// Maximum size of a packed twin's cold rows (all but the hot row). A larger twin is not packed, since changing one
 /// cold row copies them all.
 pub const PACKED_COLD_BYTES_MAX: u16 = 16 * 1024;
-/// Shards of a group's packed twins. A shard that grows is rehashed under the group's lock, so each must stay small.
+/// Number of shards of a group's packed twins. A shard that grows is rehashed under the group's lock, so each must stay
+/// small.
 pub const PACKED_SHARDS: usize = 256;
 /// Minimum number of cache misses in one load of twins that triggers read-ahead of their neighbours in the file. A
 /// request for a single twin thus never waits for read-ahead.
 pub const READ_AHEAD_MISSES_MIN: usize = 4;
 /// Maximum bytes of rows that one load of twins reads ahead: a few milliseconds of work.
 pub const READ_AHEAD_BYTES_MAX: u64 = 1024 * 1024;
-/// Bytes of rows that are read ahead for one twin: about a hundred neighbours, which are packed under the group's lock.
+/// Maximum bytes of rows that are read ahead for one cache miss: about a hundred neighbouring twins, which are packed
+/// under the group's lock.
 pub const READ_AHEAD_RUN_BYTES_MAX: u64 = 64 * 1024;
 
 /// Maximum number of rows in one part of a snapshot installation: a few hundred milliseconds of work. Checkpoints of
@@ -157,8 +162,8 @@ pub const SCAN_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum number of families in one join, enough for a twin's document.
 pub const JOINED_FAMILIES_MAX: usize = 3;
-/// Maximum number of keys that a join visits under the group's lock, per requested row. At this limit the page ends
-/// early, as can happen when a whole site was just deleted.
+/// Maximum number of keys that a join visits under the group's lock, per requested row. A join that reaches this limit
+/// returns a short page, as can happen when a whole site was just deleted.
 pub const JOINED_STEPS_PER_ROW: usize = 4;
 
 /// Bytes of one chunk of a snapshot's row stream.
@@ -167,8 +172,8 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 /// log sync.
 pub const SNAPSHOT_SYNC_BYTES: usize = 1024 * 1024;
 
-/// Bytes of one chunk of a backup. Reading a chunk takes some milliseconds, and may block the checkpointer for that
-/// long.
+/// Size of one chunk of a backup, in bytes. Reading a chunk takes a few milliseconds, and may block the checkpointer
+/// for that long.
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum memory for the keys of rows that changed after a backup read them; beyond it the backup fails. Enough for
 /// about 600,000 rows, ten times what a node writes in a second.
@@ -177,7 +182,7 @@ pub const BACKUP_CHANGED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub const BACKUP_CHANGED_ROW_OVERHEAD_BYTES: u64 = 56;
 /// Once the changed keys take 1/N of `BACKUP_CHANGED_BYTES_MAX`, every second chunk of a backup rereads changed rows.
 pub const BACKUP_REREAD_DIVISOR: u64 = 4;
-/// Rows in a chunk that rereads changed rows: about as many as in a normal chunk.
+/// Number of rows in a backup chunk that rereads changed rows: about as many as in a normal chunk.
 pub const BACKUP_REREAD_ROWS: usize = 640;
 /// Maximum number of changed rows that a backup rereads from one checkpoint to finish a group: about what a node writes
 /// between two checkpoints.
@@ -191,5 +196,5 @@ pub const BACKUP_SAMPLE_ROWS: usize = 256;
 /// Number of rows that a compaction copies per transaction. Limited because redb keeps a record in memory of each page
 /// that a transaction writes.
 pub const COMPACTION_COMMIT_ROWS: usize = 100_000;
-/// Bytes of rows that a restore commits at once.
+/// Bytes of rows that a restore writes per transaction.
 pub const RESTORE_COMMIT_BYTES: u64 = 32 * 1024 * 1024;

@@ -19,9 +19,9 @@ use crate::storage::Storage;
 #[derive(Debug)]
 pub struct LogTail {
     log: LogReader,
-    /// Entries that are read and not yet returned.
+    /// Entries that have been read from the log but not yet returned.
     ready: VecDeque<Entry>,
-    /// Indexes that were not read yet.
+    /// Indexes of the log entries that have not been read yet.
     left: std::ops::Range<u64>,
     chain: ChainLink,
 }
@@ -64,7 +64,7 @@ impl LogTail {
             }
             let Some(entry) = self.ready.pop_front() else { return Ok(None) };
             let EntryPayload::Normal(data) = &entry.payload else { continue };
-            // As in the state machine, an entry that does not continue the chain changes nothing.
+            // As in the state machine, skip an entry that does not continue the chain.
             let Ok(chain) = chain::follow(self.chain, *entry.log_id.leader_id, data) else { continue };
             self.chain = chain;
             if let EntryChange::Batch(rows) = data.change() {

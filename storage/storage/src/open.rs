@@ -201,7 +201,7 @@ pub(crate) fn claim_with(write: &redb::WriteTransaction, node: &str) -> Result<(
     Ok(())
 }
 
-/// The content found in a file when it was opened.
+/// What a file contained when it was opened: nothing, or existing tables.
 #[derive(PartialEq, Eq)]
 enum FoundContent {
     /// The file was new: its tables have just been created, durably.

@@ -1,4 +1,4 @@
-//! The errors of opening a storage. Each says what was found, where, and what to do.
+//! Errors from opening a storage. Each message names the problem, the affected file and the remedy.
 
 use std::fmt;
 use std::io;
@@ -104,7 +104,7 @@ pub enum OpenError {
         group: CellId,
         /// Index up to which the log is purged.
         purged: u64,
-        /// Index of the checkpoint.
+        /// Index of the last log entry that the state file's checkpoint covers, if any.
         checkpoint: Option<u64>,
     },
     /// The log, including its votes, was lost or rolled back.
@@ -218,7 +218,7 @@ pub enum OpenError {
     },
 }
 
-/// The advice to use another disk, given only on a first start.
+/// Returns the error message's advice to use another disk; empty unless this is a first start.
 fn elsewhere(is_first: bool) -> &'static str {
     if is_first { ", or choose a data directory on another disk with --data-dir" } else { "" }
 }

@@ -44,7 +44,7 @@ impl StorageOptions {
 
     /// Disk space that a first start needs: its files, plus the reserve below which only alarms are admitted.
     pub fn first_start_bytes(&self) -> u64 {
-        // Two slots: the current one and the spare.
+        // Two journal slots: the current slot and the spare.
         self.disk_reserve_bytes + 2 * self.log_slot_bytes + FIRST_FILES_BYTES
     }
 

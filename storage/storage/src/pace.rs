@@ -5,15 +5,15 @@
 //! long as the step took. It *hurries* (skips the sleeps) only if a caller waits for the checkpoint, or if dirty rows
 //! or the log grow faster than the checkpoint writes rows.
 //!
-//! Under load, log rounds are spaced out too (`log/rounds.rs`), because a hypervisor that limits CPU usage stalls all
-//! threads when some threads wake and write frequently.
+//! Under load, the log thread's group commits are spaced out too (`log/rounds.rs`), because a hypervisor that limits
+//! CPU usage stalls all threads when some threads wake and write frequently.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::limits::{HASTY_WRITE_BYTES, PACE_REST_MAX, STEADY_WRITE_BYTES};
 
-/// Paces the one thread that writes the state file; shared with the callers that make it hurry.
+/// Paces the only thread that writes the state file. Shared with the callers that can turn the pacing off.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointPacer {
     /// Whether the thread sleeps between steps. Initially `false`, since a starting node serves no requests yet.

@@ -82,7 +82,7 @@ impl DiskSpace {
         self.waits() || self.free_bytes.load(Ordering::Relaxed) < self.reserve_bytes
     }
 
-    /// Returns the backpressure if less than `reserve_bytes` is free, or a write is blocked.
+    /// Returns `Backpressure::Disk` if less than `reserve_bytes` is free, or a write is blocked by a full disk.
     fn pressure_below(&self, reserve_bytes: u64) -> Option<Backpressure> {
         let waits = self.waits();
         let free_bytes = self.free_bytes.load(Ordering::Relaxed);
@@ -94,7 +94,7 @@ impl DiskSpace {
         })
     }
 
-    /// Returns the backpressure if the disk is too full for new writes.
+    /// Returns `Backpressure::Disk` if the disk is too full for new writes.
     pub(crate) fn pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes)
     }
@@ -136,7 +136,7 @@ impl DiskSpace {
 
     /// Records that a write to `file` succeeded.
     fn went_through(&self, file: DataFileKind) {
-        // Load before swapping, since this runs on every write.
+        // Check with a cheap load before the atomic swap, since this runs on every write.
         if self.waits[at(file)].load(Ordering::Relaxed) && self.waits[at(file)].swap(false, Ordering::Relaxed) {
             self.refresh();
             tracing::warn!(%file, "disk space is available again");

@@ -82,13 +82,13 @@ impl InProgressTimer {
 pub struct StorageStats {
     /// Log rounds (group commits), each with one sync of the journal.
     pub rounds: StatCounter,
-    /// Appends (calls, not entries) that were committed by rounds.
+    /// Log append calls that were committed by log rounds. One call may carry several entries.
     pub appends: StatCounter,
     /// Entries that were committed by rounds.
     pub entries: StatCounter,
     /// Encoded bytes of the entries that were committed by rounds.
     pub entry_bytes: StatCounter,
-    /// Times the round that is being written.
+    /// Timer of the log round that is currently being written.
     pub round_under_way: InProgressTimer,
     /// Duration of a log round: building its frames, writing them and syncing.
     pub round_latency: LatencyHistogram,

@@ -86,8 +86,8 @@ impl Storage {
         Arc::new(GroupLog::new(cell, stored, checkpointed, file, seal, stats, budgets))
     }
 
-    /// Hides a group's state for the rest of this run, so that backups leave it out. New readers and checkpoints no
-    /// longer see it either.
+    /// Hides a group's state until the next restart, so that backups leave the group out. New readers and checkpoints
+    /// no longer see the group either.
     pub fn set_aside(&self, cell: CellId) {
         self.state.groups.write().remove(&cell);
     }
@@ -119,7 +119,7 @@ impl Storage {
         Ok(())
     }
 
-    /// The groups that this node has stored, or has created in this run.
+    /// The groups that this node found on disk at startup, or has created since.
     pub fn groups(&self) -> Vec<CellId> {
         self.groups.lock().keys().copied().collect()
     }

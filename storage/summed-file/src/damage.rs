@@ -1,4 +1,4 @@
-//! Describes corruption in a file, and locates the corrupt page as far as possible.
+//! Describes corruption in a file, and locates the corrupt page as precisely as possible.
 //!
 //! A checksum block has no checksum of its own. When a page does not match its checksum, the other pages that the block
 //! covers decide whether the page or the block is corrupt: if most of them mismatch too, the block is blamed. Pages

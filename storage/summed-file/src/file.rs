@@ -127,7 +127,8 @@ impl StorageBackend for ChecksummedFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let is_new = self.file.len()? == 0;
-        // Discard the cached checksums of truncated groups, so that they are not written past the end of the file.
+        // Discard the cached checksums of truncated page groups, so that these checksums are not written past the end
+        // of the file.
         self.sums.forget_from(len.saturating_sub(PAGE_BYTES).div_ceil(GROUP_PAGES * PAGE_BYTES));
         self.file.set_len(outer_len(len))?;
         if is_new && len > 0 { self.file.write(0, MAGIC) } else { Ok(()) }

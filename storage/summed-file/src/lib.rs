@@ -10,8 +10,8 @@
 //! # Why a power failure does not look like corruption
 //!
 //! A checksum is stored apart from its page, so a power failure may persist one without the other. That is safe,
-//! because redb never overwrites a page that is reachable from its last durable commit, and reads no other page after a
-//! crash:
+//! because redb never overwrites a page that is reachable from its last durable commit, and reads only such pages after
+//! a crash:
 //!
 //! - checksums are written before the sync that makes their pages durable, so every page of a durable commit has its
 //!   checksum;
@@ -20,9 +20,9 @@
 //! - only redb's header is overwritten in place, and its checksum is stored next to it, in the same cache line (see the
 //!   `place` module).
 //!
-//! redb reads no other page after a crash only if it uses two-phase commit, which quick-repair implies: **enable
-//! quick-repair on every commit to such a file.** With one-phase commit, redb reads both of the last two commits to
-//! find the complete one, and a torn commit may fail its checksum.
+//! This relies on redb's two-phase commit, which quick-repair implies: **enable quick-repair on every commit to such a
+//! file.** With one-phase commit, redb reads both of the last two commits after a crash to find the complete one, and a
+//! torn commit may fail its checksum.
 
 mod damage;
 mod file;

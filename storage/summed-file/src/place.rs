@@ -45,7 +45,7 @@ pub(crate) const fn page_at(page: u64) -> u64 {
     page_within(group, at)
 }
 
-/// Length of a file in which redb sees `len` bytes.
+/// Returns the length of the underlying file, including checksum blocks, when redb sees `len` bytes.
 pub(crate) const fn outer_len(len: u64) -> u64 {
     let behind_header = len.saturating_sub(PAGE_BYTES);
     len + behind_header.div_ceil(GROUP_PAGES * PAGE_BYTES) * PAGE_BYTES

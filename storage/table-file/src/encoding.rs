@@ -53,8 +53,8 @@ pub fn is_utf_8(text: impl Read) -> io::Result<bool> {
     Ok(!matches!(TextEncoding::of(text)?, TextEncoding::Other(_)))
 }
 
-/// Decodes a text as Windows saves it: UTF-8 or UTF-16 with or without a byte-order mark, or clearly Western European
-/// Windows-1252.
+/// Decodes text in the encodings that Windows programs save: UTF-8 or UTF-16, with or without a byte-order mark, or
+/// Windows-1252 if the text is clearly Western European.
 pub fn decode_text(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
     let encoding = match TextEncoding::of(bytes)? {
         TextEncoding::Other(encoding) if encoding == WINDOWS_1252 => {

@@ -9,7 +9,7 @@ use crate::rows::{RowError, RowPosition, RowProblem, TableRows};
 use crate::start::TableStart;
 use crate::text::TableText;
 
-/// The start of each block of rows in a table. Reading backwards holds one block in memory at a time.
+/// Index of the start position of each block of rows in a table. Reading backwards holds one block in memory at a time.
 #[derive(Clone, Debug, Default)]
 pub struct RowBlockIndex {
     starts: Vec<TableStart>,

@@ -33,7 +33,7 @@ pub struct RowPosition {
 pub struct RowError {
     /// Line of the row, from 1.
     pub line: u64,
-    /// The problem.
+    /// Why the row cannot be read.
     pub problem: RowProblem,
     /// See [`RowPosition::is_torn`].
     pub is_torn: bool,

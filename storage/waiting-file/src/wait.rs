@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 /// Controls whether writes may wait for disk space. Waiting is disabled initially and while the file is being opened or
-/// closed, so the caller gets the error immediately.
+/// closed; a write to a full disk then fails immediately.
 #[derive(Debug, Default)]
 pub struct WriteWaitSwitch {
     patient: Mutex<bool>,

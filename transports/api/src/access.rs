@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The permissions of a token. Each scope but `edit` includes those before it.
+/// The permissions of a token. `steer` includes `read`, and `operate` includes `steer`. `edit` and `report` include no
+/// other scope.
 #[cfg(feature = "openapi")]
 #[derive(utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -13,9 +14,9 @@ pub enum Scope {
     Steer,
     /// Also manage sites, gateways and tokens, and read nodes and the audit log.
     Operate,
-    /// For a handheld: edit twins on the boxes of the token's `site`. Nodes refuse such a token.
+    /// For a handheld terminal: edit twins on the boxes of the token's `site`. Nodes refuse such a token.
     Edit,
-    /// Only post devices' messages to templates.
+    /// Only post device messages to a template's `messages` endpoint.
     Report,
 }
 
@@ -34,25 +35,28 @@ pub struct Token {
     pub expires_at: Option<String>,
     /// Whether the token has expired.
     pub expired: bool,
-    /// Only for an Azure policy: the site in which it registers devices.
+    /// The site in which an Azure access policy registers devices; absent for other tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub azure_site: Option<String>,
-    /// Only for a console token: the admin token that it was derived from, and that it is revoked with.
+    /// The admin token from which a console token was derived; absent for other tokens. Revoking that admin token also
+    /// revokes this token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_of: Option<String>,
-    /// The only site that the token can access; absent if it can access a group, or all sites.
+    /// The only site that the token can access; absent if it can access a group of sites, or all sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     /// The condition that selects the token's group of sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sites: Option<String>,
-    /// Only for the caller's own token, or a new one: the sites that its group has now.
+    /// The sites that currently belong to the token's group of sites. Returned only for the caller's own token and for
+    /// a newly created token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_sites: Option<Vec<String>>,
-    /// The sites in which a person can steer; absent if these are all that they can read, or none.
+    /// The sites in which a person has the scope `steer`. Absent if these are the same sites that the person can read,
+    /// or if the person cannot steer in any site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub steer_sites: Option<Vec<String>>,
-    /// Present and true for a person's session, whose `name` is the person's.
+    /// Present and true if the token is a person's session; `name` is then the person's name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub person: bool,
 }
@@ -88,13 +92,13 @@ pub struct SignInOptions {
     pub contact: Option<String>,
 }
 
-/// A person who has signed in, or asked for a link, within 90 days.
+/// A person who has signed in, or requested a sign-in link, within the last 90 days.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Person {
     pub id: String,
-    /// The name in histories, alarms and the audit log.
+    /// The person's name as shown in histories, alarms and the audit log.
     pub name: String,
     /// The verified e-mail address.
     pub address: Option<String>,

@@ -21,7 +21,7 @@ pub struct Nodes {
 #[serde(rename_all = "camelCase")]
 pub struct Node {
     pub name: String,
-    /// `core` or `edge`.
+    /// The node's role: `core` or `edge`.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub role: String,
@@ -34,7 +34,7 @@ pub struct Node {
     pub quic: Option<String>,
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub started_at: Option<String>,
-    /// The node's address for other nodes.
+    /// The address at which other nodes reach this node.
     pub peer: Option<String>,
     /// `active`, `standby`, `learner` (a replica without a vote), `joining`, `draining` (avoids leadership) or `away`
     /// (unreachable).
@@ -66,7 +66,8 @@ pub struct Node {
     /// Replication lag in log entries; null in a response from a standby.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub lag_entries: Option<u64>,
-    /// Replication lag in milliseconds: the replica has everything that was committed this long ago; null if unknown.
+    /// Replication lag in milliseconds: the replica has all writes that were committed at least this long ago; null if
+    /// unknown.
     pub lag_ms: Option<u64>,
     /// The node's Raft groups.
     #[serde(default)]
@@ -94,7 +95,7 @@ pub struct NodeGateways {
     pub oldest_message_ms: u64,
     /// Number of gateways that run on battery.
     pub on_battery: u64,
-    /// Lowest battery charge; null if no gateway reports one.
+    /// Lowest battery charge among the gateways, in percent; null if no gateway reports its charge.
     pub battery_percent_min: Option<u8>,
 }
 
@@ -167,16 +168,16 @@ pub struct Certificates {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Balance {
-    /// Whether cells are added, and sites are moved for load.
+    /// Whether the controller adds cells and moves sites to balance the load.
     pub enabled: bool,
     /// Whether replicas are repaired and moved.
     pub moves_replicas: bool,
-    /// The current step with its reason, or the reason to wait; null if there is nothing to do.
+    /// The controller's current step and its reason, or why the controller is waiting; null if there is nothing to do.
     pub activity: Option<String>,
-    /// How many cells besides the first the nodes and their load call for; null while balancing is off, or a load is
-    /// unknown.
+    /// The number of cells, besides `first`, that the nodes and their load require; null while balancing is off, or
+    /// while the load is not fully known.
     pub cells_needed: Option<u64>,
-    /// By node, the flags that only other nodes have: `--mqtt`, and entries of `--sink-hosts`.
+    /// For each node, the flags that it lacks although other nodes have them: `--mqtt`, and entries of `--sink-hosts`.
     #[serde(default)]
     pub lacking: std::collections::BTreeMap<String, Vec<String>>,
 }
@@ -186,7 +187,7 @@ pub struct Balance {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeLeaving {
-    /// What must happen first.
+    /// What must happen before the node can be removed.
     pub waits_for: String,
 }
 
@@ -218,24 +219,24 @@ pub struct Cell {
     /// The preferred zone for the cell's leader; null if there is no preference.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub zone: Option<String>,
-    /// The zone that all the cell's replicas stay in; null if there is no restriction.
+    /// The zone to which all the cell's replicas are restricted; null if there is no restriction.
     pub within: Option<String>,
     /// Number of sites in the cell.
     pub sites: usize,
-    /// What each node says of its replica: `leader`, `voter`, `learner`, `no-copy` or `unreachable`. Empty for the
-    /// first cell.
+    /// The replica state that each node reports: `leader`, `voter`, `learner`, `no-copy` or `unreachable`. Empty for
+    /// the cell `first`.
     #[serde(default)]
     pub replicas: std::collections::BTreeMap<String, String>,
     /// For how long the cell has had no leader; null if it has one.
     pub leaderless_seconds: Option<u64>,
-    /// Whether too few of the cell's voters respond to elect a leader. During a change of voters, the former ones count
-    /// too.
+    /// Whether the cell cannot elect a leader because too few of its voters respond. During a membership change, the
+    /// former voters count too.
     #[serde(default)]
     pub majority_lost: bool,
     /// The responding node with the most recent replica, from which to recover the cell; null if the cell has a leader,
     /// or if no replica is left.
     pub survivor: Option<String>,
-    /// The narrowest zone whose loss would stop the cell; null if there is none, or if that zone has all nodes that the
-    /// cell may use.
+    /// The smallest zone whose loss would stop the cell; null if there is no such zone, or if that zone contains every
+    /// node that the cell may use.
     pub critical_zone: Option<String>,
 }

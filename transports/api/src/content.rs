@@ -29,23 +29,23 @@ pub fn check_signature(file: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// The transfers of contents to a site's gateways.
+/// The transfers of content files to a site's gateways.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SiteContent {
-    /// The site's rate limit in bytes a second; null if it has none.
+    /// The site's rate limit for content downloads, in bytes per second; null if there is no limit.
     pub bytes_per_second: Option<u64>,
     /// Number of connected gateways that have a content cache.
     pub gateways: usize,
-    /// When the counters began. They restart with each new leader of the site's cell.
+    /// When `lineBytes` and `copiedBytes` started counting. Both are reset when the site's cell gets a new leader.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub since: String,
-    /// Bytes sent over the site's internet connection.
+    /// Bytes of content sent over the site's internet connection.
     pub line_bytes: u64,
     /// Bytes that gateways copied from their neighbours.
     pub copied_bytes: u64,
-    /// The unfinished contents, at most 16 for each gateway.
+    /// The unfinished downloads, at most 16 for each gateway.
     pub items: Vec<ContentTransfer>,
 }
 
@@ -60,26 +60,27 @@ pub struct ContentTransfer {
     pub name: Option<String>,
     /// The content's size, if known.
     pub size_bytes: Option<u64>,
-    /// The gateway.
+    /// The gateway that is downloading the content.
     pub gateway: String,
-    /// The verified bytes that the gateway has.
+    /// Number of bytes that the gateway has downloaded and verified.
     pub have_bytes: u64,
     /// True if the content is only being prefetched for a bulk change.
     pub prefetch: bool,
-    /// `fetching`, `copying`, `waiting`, `paused`, `no-room`, `missing`, `not-named` or `disk-failed`.
+    /// The download's state: `fetching`, `copying`, `waiting`, `paused`, `no-room`, `missing`, `not-named` or
+    /// `disk-failed`.
     pub state: String,
-    /// With `copying`: the neighbour.
+    /// In the state `copying`: the neighbouring gateway that the content is copied from.
     pub from: Option<String>,
-    /// With `no-room`: the bytes that the cache can free.
+    /// In the state `no-room`: the number of bytes that the gateway's cache can free.
     pub free_bytes: Option<u64>,
 }
 
-/// The limit of the rate at which a site receives contents.
+/// The rate limit for a site's content downloads.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ContentRate {
-    /// Bytes a second: 0 to pause, at least 8000, or null to use the site's spare bandwidth.
+    /// The limit in bytes per second, at least 8000. 0 pauses downloads, and null uses the site's spare bandwidth.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub bytes_per_second: Option<u64>,
 }

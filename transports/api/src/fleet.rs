@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The invitation file for the boxes' image. The secret is shown only once and is not stored.
+/// The invitation file to include in the boxes' system image. Its secret is shown only once and is not stored.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BoxInvitation {
     /// Version of the format: 1.
     pub version: u32,
-    /// The secret.
+    /// The invitation's secret.
     pub invitation: String,
     /// When the invitation expires, as an RFC 3339 timestamp.
     pub expires_at: String,
@@ -30,13 +30,13 @@ pub struct WaitingBox {
     /// Why the box waits: `not-accepted`, `other-key` (a clone, or a reflashed box), `needs-key`, `other-gateway`,
     /// `revoked` or `replaced`.
     pub reason: String,
-    /// Whether its invitation is valid. If not, the box is accepted only by its key.
+    /// Whether the box's invitation is valid. If not, the box can be accepted only by specifying its key.
     pub invited: bool,
-    /// The site in which it was a gateway before.
+    /// The site in which the box was previously a gateway, if any.
     pub site: Option<String>,
-    /// The name that it had there.
+    /// The box's previous gateway name in that site.
     pub name: Option<String>,
-    /// The source address of its enrolment request.
+    /// The source address of the box's enrolment request.
     pub peer: String,
     /// The result of the box's self-test: `ok`, or the error.
     pub self_test: String,
@@ -46,7 +46,7 @@ pub struct WaitingBox {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingBoxes {
-    /// At most 4,096 with a valid invitation, and as many without.
+    /// The waiting boxes: at most 4,096 with a valid invitation, and at most 4,096 without.
     pub boxes: Vec<WaitingBox>,
 }
 
@@ -82,9 +82,9 @@ pub struct TunnelData {
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct AcceptedBoxes {
-    /// At most 1,000.
+    /// The accepted boxes, at most 1,000 per page.
     pub items: Vec<AcceptedBox>,
-    /// The cursor of the next page; null on the last one.
+    /// The cursor for the next page; null on the last page.
     pub next: Option<String>,
 }
 

@@ -12,7 +12,8 @@ pub struct Health {
     /// Present if two clusters claim the same node address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_conflict: Option<AddressConflict>,
-    /// The cells led by this node, other than `first`, whose writes are stalled; absent if there are none.
+    /// A description of the stalled cells: those that this node leads, other than `first`, and whose writes are
+    /// stalled. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled_cells: Option<String>,
 }
@@ -21,8 +22,8 @@ pub struct Health {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AddressConflict {
-    /// Members whose address is used by a node of another cluster. If empty, another cluster lists this node as a
-    /// member.
+    /// The member nodes whose address is used by a node of another cluster. If the list is empty, the conflict is that
+    /// another cluster lists this node as a member.
     pub nodes: Vec<String>,
     /// A description of the conflict.
     pub detail: String,

@@ -21,13 +21,13 @@ pub struct Author {
     /// Name of the policy that signed a request to the Azure service API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Id of the change of many twins that the token or policy started.
+    /// Id of the bulk change, started by the token or policy, that this write was part of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<String>,
     /// Name of the rule that made the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
-    /// The box on which the change was made, as an edit in the store.
+    /// The box on which the change was made, if it was a local edit at the site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
     /// Name of the behaviour that made the change.
@@ -39,7 +39,7 @@ pub struct Author {
     /// MQTT client id of the AWS shadow client, as chosen by the client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
-    /// SHA-256 of the public key of that client's certificate, in hex.
+    /// SHA-256 of the public key in the AWS shadow client's certificate, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
 }
@@ -49,10 +49,11 @@ pub struct Author {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = TransactionBody))]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct Transacted {
-    /// The twins' versions after the transaction. Empty if the response is a replay: read the twins.
+    /// The twins' versions after the transaction. Empty if the response is a replay; in that case, read the twins to
+    /// get their versions.
     pub twins: BTreeMap<String, TransactedTwin>,
-    /// Whether an earlier attempt, or an earlier call with the same key, had already committed the transaction. Sent as
-    /// a header.
+    /// Whether an earlier attempt, or an earlier call with the same idempotency key, had already committed the
+    /// transaction. Sent as a header.
     #[serde(skip)]
     pub replayed: bool,
 }
@@ -71,7 +72,7 @@ pub struct TransactedTwin {
     pub etag: String,
 }
 
-/// The result of a replacement.
+/// The result of replacing a device.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeviceReplaced {
@@ -80,10 +81,10 @@ pub struct DeviceReplaced {
     pub omitted: Vec<String>,
 }
 
-/// The result of a move.
+/// The result of moving a device to another site.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeviceMoved {
-    /// False if the device was in the site already. Nothing was written then, not even `desired`.
+    /// False if the device was already in the target site. In that case nothing was written, not even `desired`.
     pub moved: bool,
 }

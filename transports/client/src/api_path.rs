@@ -6,8 +6,8 @@ const HEX: &[u8; 16] = b"0123456789ABCDEF";
 
 /// A path and query string under `/api/v1`.
 ///
-/// **Invariant:** a name is always one segment. The server decodes a segment exactly once, so every character except
-/// the unreserved ones of RFC 3986 is encoded exactly once here: `50%` is sent as `50%25`.
+/// **Invariant:** a name is always one path segment. The server percent-decodes a segment exactly once, so every
+/// character that is not unreserved in RFC 3986 is percent-encoded exactly once here: `50%` is sent as `50%25`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiPath {
     text: String,
@@ -15,8 +15,8 @@ pub struct ApiPath {
 }
 
 impl ApiPath {
-    /// Starts a path at a collection, such as `twins`. The text is not encoded, so pass names to [`Self::segment`] and
-    /// [`Self::query`].
+    /// Starts a path at a collection, such as `twins`. `collection` is not percent-encoded, so add names with
+    /// [`Self::segment`] or [`Self::query`].
     pub fn new(collection: &str) -> Self {
         Self { text: format!("/api/v1/{collection}"), has_query: collection.contains('?') }
     }

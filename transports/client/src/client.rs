@@ -50,9 +50,9 @@ impl Client {
         Self { retry_for, retries_only_handovers: false, ..self.clone() }
     }
 
-    /// Like [`Self::retrying_for`], but retries only refusals caused by site moves and leader changes, and only if no
-    /// earlier attempt may have taken effect or the request has an idempotency key. An unreachable node fails the call
-    /// immediately, which suits interactive use.
+    /// Like [`Self::retrying_for`], but retries only refusals caused by site moves and leader changes. If an earlier
+    /// attempt may have taken effect, only a request with an idempotency key is retried. An unreachable node fails the
+    /// call immediately, which suits interactive use.
     pub fn retrying_handovers_for(&self, retry_for: Duration) -> Self {
         Self { retry_for, retries_only_handovers: true, ..self.clone() }
     }

@@ -5,8 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 /// The idempotency key of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Key {
-    /// A new key for each call, reused for its retries. A twin remembers up to eight keys for five minutes; if all
-    /// eight slots are in use, the write is sent without a key, as with [`Key::None`].
+    /// Generates a new key for each call, and reuses it for the call's retries. A twin remembers up to eight keys for
+    /// five minutes; if all eight slots are in use, the write is sent without a key, as with [`Key::None`].
     #[default]
     Generated,
     /// A key chosen by the caller, of 1 to 64 visible ASCII characters, for writes that are retried after the caller

@@ -6,9 +6,9 @@ use std::time::Duration;
 pub const NODES_MAX: usize = 16;
 /// Default connect timeout. A node on the same continent responds much faster, so a longer wait means that it is down.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Default response timeout, in addition to any time that a request waits for its device.
+/// Default response timeout. If a request waits for its device, that waiting time is added.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Additional timeout for a query, which may scan millions of twins.
+/// Extra time added to the response timeout of slow requests, such as a query that scans millions of twins.
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Default idle timeout of a stream. Nodes send keep-alive comments far more often, so an idle stream means a dead
 /// link.
@@ -18,7 +18,7 @@ pub const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum size of a server-sent event, in bytes: enough for a whole `reported` section encoded as operations, with
 /// headroom.
 pub const EVENT_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of characters that an error quotes from a response that is not a problem body.
+/// Maximum number of characters that an error quotes from a response body that is not in the problem details format.
 pub const EXCERPT_CHARS_MAX: usize = 400;
 
 /// Default retry period, long enough for several elections or a restart.
@@ -27,8 +27,8 @@ pub const RETRY_FOR: Duration = Duration::from_secs(60);
 pub const RETRY_DELAY_FIRST: Duration = Duration::from_millis(250);
 /// Maximum retry delay, unless the server asks for a longer one.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
-/// How long after the first attempt an idempotency key makes a retry safe. Nodes remember keys for five minutes, and
-/// the retry needs time to arrive.
+/// Time after the first attempt during which an idempotency key makes a retry safe. Nodes remember keys for five
+/// minutes; the margin covers the retry's transit time.
 pub const KEY_LIFE: Duration = Duration::from_secs(240);
 
 /// Maximum updates per batch request: half the number that a node accepts before the client must start reading results.

@@ -30,9 +30,9 @@ impl NodeSelector {
         self.current.store(next, Ordering::Relaxed);
     }
 
-    /// Makes one round of attempts: sends the request to the current node, then to each other node in turn for as long
-    /// as nodes are unreachable or know of no active node. If the request was sent but its response was lost, continues
-    /// only if `may_repeat` allows it, because the request may have taken effect.
+    /// Makes one round of attempts: sends the request to the current node, and moves on to the next node whenever a
+    /// node is unreachable or knows of no active node. If the request was sent but its response was lost, moves on only
+    /// if `may_repeat` allows it, because the request may have taken effect.
     pub(crate) fn ask<T>(
         &self,
         reads: bool,

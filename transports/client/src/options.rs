@@ -17,7 +17,8 @@ pub struct Options {
     pub token: String,
     /// The only CA certificates to trust. Required for `https`.
     pub ca: Option<Ca>,
-    /// How long after a call's first attempt retries may start. If zero, each URL is tried at most once.
+    /// The retry period: retries may start for this long after a call's first attempt. If zero, each URL is tried at
+    /// most once.
     pub retry_for: Duration,
     /// Timeout for connecting, including the TLS handshake.
     pub connect_timeout: Duration,

@@ -10,11 +10,11 @@ use crate::limits::EXCERPT_CHARS_MAX;
 
 /// The error code returned by a node that is not the leader and knows of no leader.
 pub const NO_ACTIVE_NODE: &str = "no-active-node";
-/// The error code for a query whose node was lost while the query ran.
+/// The error code for a query whose node failed while running the query.
 pub(crate) const QUERY_INTERRUPTED: &str = "query-interrupted";
 /// The error code returned when a twin or a site has reached its limit of remembered idempotency keys.
 pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
-/// The error codes with status 503 that guarantee that nothing was changed.
+/// The 503 error codes which guarantee that the request changed nothing.
 const NOTHING_CHANGED: [&str; 6] =
     [NO_ACTIVE_NODE, QUERY_INTERRUPTED, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
 /// The message for a 413 response without a problem body. Nodes never send such a response, so it must come from a
@@ -85,8 +85,8 @@ impl Problem {
         header.max(Duration::from_millis(self.retry_after_ms.unwrap_or(0)))
     }
 
-    /// Returns true if the write may have taken effect despite the refusal. This includes any server error, such as a
-    /// proxy's, whose code does not guarantee that nothing was changed.
+    /// Returns true if the write may have taken effect despite the refusal. This includes any server error (5xx), even
+    /// from a proxy, unless its error code guarantees that nothing was changed.
     pub fn may_have_taken_effect(&self) -> bool {
         let is_unclear = self.status >= 500 && !NOTHING_CHANGED.iter().any(|code| self.is(code));
         // `twin-deleted` means that the twin was deleted after the write, while the request waited for the device.

@@ -52,7 +52,7 @@ impl<Body> Response<Body> {
 }
 
 impl Response {
-    /// Deserializes the body as JSON. Fails with [`Error::Answer`].
+    /// Deserializes the body as JSON. Fails with [`Error::Answer`] if the body is not a valid `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| self.not_understood(error))
     }

@@ -101,8 +101,8 @@ pub(crate) fn may_pass(error: &Error) -> bool {
     }
 }
 
-/// Returns whether a site move or a leader change may have caused the refusal. A refusal due to overload is told apart
-/// by its longer `Retry-After` delay.
+/// Returns whether a site move or a leader change may have caused the refusal. Refusals due to overload do not count;
+/// they have a longer `Retry-After` delay.
 pub(crate) fn is_handover(error: &Error) -> bool {
     let is_brief = error.problem().is_some_and(|problem| problem.retry_after() <= HANDOVER_PAUSE_MAX);
     is_brief && ["busy", "unavailable", NO_ACTIVE_NODE].iter().any(|code| error.is(code))

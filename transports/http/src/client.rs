@@ -12,8 +12,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::limits::BUFFER_BYTES_MAX;
 
-/// Returns the sender of requests, and the future that drives the connection, which the caller must spawn. The
-/// connection's errors surface in the response.
+/// Sets up an HTTP/1.1 connection over `stream`. Returns the request sender and the future that drives the connection,
+/// which the caller must spawn. Connection errors surface in the response.
 pub async fn handshake<S, B>(stream: S) -> hyper::Result<(SendRequest<B>, impl Future<Output = ()>)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -23,7 +23,8 @@ where
     Ok((sender, async { drop(connection.await) }))
 }
 
-/// Sends one request. Dropping the returned task closes the connection, so keep it until the body is read.
+/// Sends one request. Dropping the returned task closes the connection, so keep the task until the response body is
+/// read.
 pub async fn send(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<String>,

@@ -36,7 +36,8 @@ impl ByteRange {
 fn parse(header: &str, size: u64) -> Option<Range<u64>> {
     let (_, range) = header.split_once('=').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
     Some(match range.trim_ascii().split_once('-')? {
-        // A suffix of an empty representation is satisfiable, but no `Content-Range` can describe it.
+        // A suffix range of an empty representation is satisfiable, but no `Content-Range` can describe it, so the
+        // range is ignored.
         ("", suffix) => size.saturating_sub(number(suffix).filter(|suffix| *suffix == 0 || size > 0)?)..size,
         (first, "") => number(first)?..size,
         (first, last) => {

@@ -39,7 +39,7 @@ pub struct Client {
     /// The published messages that the broker has yet to acknowledge.
     in_flight: BTreeMap<Pid, Published>,
     refusals: Vec<Refusal>,
-    /// The filters of the subscriptions that the broker has yet to answer.
+    /// The topic filter of each SUBSCRIBE that the broker has yet to acknowledge.
     subscribing: BTreeMap<Pid, String>,
     refused_filters: BTreeMap<String, String>,
     /// The number of ping responses received so far.
@@ -177,10 +177,11 @@ impl Client {
         Ok(messages)
     }
 
-    /// Waits until the broker has answered all published messages, and returns the refusals. Discards incoming
-    /// messages, so it is only for clients without subscriptions.
+    /// Waits until the broker has accepted or refused all published messages, and returns the refusals. Discards
+    /// incoming messages, so use it only on clients without subscriptions.
     ///
-    /// A message at QoS 0 is not acknowledged. The response to a later ping shows that the broker has read it.
+    /// The broker does not acknowledge a message at QoS 0. Instead, its response to a later ping shows that it has read
+    /// the message.
     pub async fn wait_for_verdicts(&mut self) -> Result<Vec<Refusal>, Error> {
         let pings = if self.is_qos_0 { self.writer.ping().map(|()| self.writer.pings)? } else { 0 };
         while !self.in_flight.is_empty() || self.pongs < pings {
@@ -258,7 +259,8 @@ impl Client {
     }
 }
 
-/// Returns whether the reason code concerns the message itself, rather than the broker's current state.
+/// Returns true if the reason code concerns the message itself rather than the broker's current state, so that a retry
+/// would be refused too.
 const fn is_permanent(code: PubackReasonCode) -> bool {
     matches!(
         code,

@@ -16,7 +16,7 @@ pub enum Error {
     /// The broker sent nothing for 30 seconds.
     #[error("the MQTT broker is not responding")]
     Silent,
-    /// The broker sent a packet that is invalid, or that answers no request.
+    /// The broker sent an invalid packet, or a response that matches no request.
     #[error("malformed MQTT packet from the broker: {0}")]
     Malformed(String),
     /// The broker refused MQTT 5.

@@ -93,7 +93,7 @@ impl Version {
     }
 
     pub(crate) fn subscribe(self, pid: Pid, filter: TopicFilter) -> Result<VarBytes, mqtt_proto::Error> {
-        // As in 3.1.1, only the messages that were stored before the subscription are marked as retained.
+        // Make MQTT 5 behave like 3.1.1: mark a message as retained only if it was stored before the subscription.
         let options =
             v5::SubscriptionOptions { retain_as_published: false, ..v5::SubscriptionOptions::new(QoS::Level1) };
         match self {

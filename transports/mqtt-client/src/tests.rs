@@ -161,7 +161,7 @@ async fn a_message_at_qos_0_counts_once_a_later_ping_is_answered() {
     assert_eq!(sent(&mut client, &mut broker).await.0, PINGREQ);
     client.publish("a", Bytes::new()).unwrap();
     let mut verdicts = std::pin::pin!(client.wait_for_verdicts());
-    // A PINGRESP for the ping that preceded the message, so it must not confirm the message.
+    // This PINGRESP answers a ping that was sent before the message, so it must not confirm the message.
     broker.write_all(&[0xd0, 0]).await.unwrap();
     assert!(timeout(PING_INTERVAL / 2, &mut verdicts).await.is_err());
     for kind in [0x30, PINGREQ] {

@@ -115,8 +115,8 @@ impl Writer {
 
     /// Writes the queued packets, and then sends pings at the ping interval.
     ///
-    /// A write error is ignored. The reader detects the failure after it has read the broker's last messages, such as
-    /// the will messages sent at the broker's shutdown.
+    /// A write error is ignored, so that the reader can still receive the broker's last messages, such as the will
+    /// messages that the broker sends when it shuts down. The reader then detects the failure.
     pub(crate) async fn run(&mut self) -> Infallible {
         while self.flush().await.is_ok() {
             sleep_until(self.last_queued_at + self.ping_interval).await;

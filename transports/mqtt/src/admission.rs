@@ -35,7 +35,8 @@ pub(crate) struct LoginEvidence {
 
 impl LoginEvidence {
     /// Returns the evidence that a group credential must accept, or `None` if the device logged in with its own
-    /// credential. `following` lists the device's imported credentials that depend on a group credential.
+    /// credential. Fails if the login needs a group credential but none can apply. `following` lists the device's
+    /// imported credentials that depend on a group credential.
     pub(crate) fn group_needed(&self, following: &[Vec<u8>]) -> Result<Option<&GroupEvidence>, &'static str> {
         if matches!(self.credentials.proof, AuthenticationMethod::DerivedKey | AuthenticationMethod::Certificate(_)) {
             return Ok(self.group.as_ref());

@@ -46,7 +46,7 @@ pub(crate) enum AzureMessageKind<'a> {
     Telemetry { properties: &'a str },
 }
 
-/// Parses a topic; `None` if this device may not publish to it.
+/// Parses a topic. Returns `None` if the device may not publish to that topic.
 pub(crate) fn parse_topic<'a>(topic: &'a str, device: &TwinId) -> Option<AzureMessageKind<'a>> {
     let request = |fields| field(fields, "$rid");
     if let Some(fields) = topic.strip_prefix("$iothub/twin/GET/?") {
@@ -95,13 +95,13 @@ fn add_version(out: &mut Vec<u8>, version: Version) {
 
 /// Converts a change of `desired` into a merge patch, preceded by a patch of removals if needed.
 ///
-/// If an object has been replaced since the device's version, the first patch removes the old object, whose members
-/// would otherwise remain. IoT Hub would also have sent two patches, each at the time of its write.
+/// If an object was replaced after the last version that the device received, the first patch removes the old object,
+/// because a merge would keep its members. IoT Hub would also have sent two patches, one for each write.
 pub(crate) fn desired_patches(delta: DesiredDelta) -> (Option<Vec<u8>>, Vec<u8>) {
     let DesiredDelta { to, ops, renewed, .. } = delta;
     let removals: Vec<Op> = renewed.into_iter().map(|path| Op::Remove { path }).collect();
     // A path in `renewed` was removed and then recreated, which takes two writes. So version `to - 1` is newer than the
-    // device's version, and can be given to the patch of removals.
+    // last version that the device received, and the patch of removals can carry that version.
     let before = Version::new(to.get() - 1);
     ((!removals.is_empty()).then(|| desired_patch(removals, before)), desired_patch(ops, to))
 }
@@ -202,7 +202,7 @@ pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -
 /// Converts a will for Azure's telemetry topic into a will for the plain `telemetry` event, and adds IoT Hub's marker
 /// `iothub-MessageType=Will`. Returns `None` for any other topic.
 ///
-/// The converted form can store a binary body, and nodes of earlier releases can publish it.
+/// The conversion lets the will carry a binary body, and lets nodes of earlier releases publish the will.
 pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
     let AzureMessageKind::Telemetry { properties } = parse_topic(&will.topic, device)? else { return None };
     let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));
@@ -232,7 +232,7 @@ mod tests {
         );
         let answer = AzureMessageKind::Answer { status: 200, call: CallNo::new(5) };
         assert_eq!(parse_topic("$iothub/methods/res/200/?$rid=5"), Some(answer));
-        // The C SDK responds with -1 to a method that the device does not have.
+        // The C SDK responds with status -1 when a method is called that the device does not implement.
         let unknown = AzureMessageKind::Answer { status: -1, call: CallNo::new(5) };
         assert_eq!(parse_topic("$iothub/methods/res/-1/?$rid=5"), Some(unknown));
         assert_eq!(

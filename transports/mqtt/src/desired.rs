@@ -1,8 +1,9 @@
 //! Delivers desired changes to a device in order, starting after the last version that the device has received.
 //!
 //! A change counts as delivered once the device has acknowledged it. QoS 0 has no acknowledgement, so a QoS 0 change
-//! counts as delivered once the device sends any packet at least `QOS0_CONFIRM_DELAY` later, which shows that the
-//! connection was still alive. A change that does not count as delivered is resent on the next connection.
+//! counts as delivered once any packet arrives from the device at least `QOS0_CONFIRM_DELAY` after the change was sent.
+//! Such a packet shows that the connection was still alive. A change that does not count as delivered is resent on the
+//! next connection.
 
 use mqtt_proto::{Pid, QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -39,7 +40,7 @@ struct DesiredNotification {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
-    /// Sends the next desired change, if the device is behind.
+    /// Sends the next change of `desired`, if the device does not have the latest version yet.
     pub(crate) async fn send_desired(&mut self, qos: QoS) -> Result<(), DisconnectReason> {
         let is_first = self.known == Version::default();
         let change = match self.login.dialect {
@@ -65,7 +66,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.first_skipped_patch.get_or_insert(version);
         }
         if !is_sent {
-            // The twin continues to show this version as undelivered.
+            // The change exceeds the device's maximum packet size. The twin continues to show this version as
+            // undelivered.
             if qos != QoS::Level0 {
                 self.unconfirmed.take_back();
             }
@@ -146,8 +148,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let updated = self.stored.after_delivery(self.login.dialect, self.delivered, version);
         let is_behind = updated != self.stored;
         if is_behind && self.login.dialect == TopicDialect::Plain {
-            // Before recording the delivery, store by how many versions the device's Azure subscription lags. Otherwise
-            // a version that was delivered only over the plain topics could count as delivered over Azure's topics too.
+            // Before recording the delivery, store the number of versions by which the device's Azure subscription
+            // lags. Otherwise a version that was delivered only over the plain topics could count as delivered over
+            // Azure's topics too.
             self.store_subscriptions(updated).await?;
         }
         let command = TwinCommand::DesiredDelivered { gateway: self.commands.sender.gateway.clone(), version };

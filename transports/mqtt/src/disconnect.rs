@@ -26,8 +26,8 @@ pub(crate) struct SiteDeviceGuard<B: SessionBackend> {
 impl<B: SessionBackend> SiteDeviceGuard<B> {
     /// Declares the device offline, or withdraws its availability state if it disconnected on purpose or was disabled.
     ///
-    /// Nothing is declared if the node closed the connection while the login was still valid. The device gets time to
-    /// reconnect, and the health feature notices if it does not.
+    /// Nothing is declared if the node closed the connection while the login was still valid. That gives the device
+    /// time to reconnect; if it does not, the health feature detects its absence.
     pub(crate) fn declare_end(&self, ended: &DisconnectReason) {
         let TwinCommandSender { backend, device, link, sender } = &self.commands;
         let availability = match ended {
@@ -62,15 +62,16 @@ fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSen
     submit_until(backend, device, TwinCommand::Detach { sender }, Instant::now() + RETRY_FOR);
 }
 
-/// Submits a command without waiting, and retries it while the cell is busy.
+/// Submits a command without waiting for the response, and retries it while the cell is busy, up to the deadline
+/// `until`.
 fn submit_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, command: TwinCommand, until: Instant) {
     // Capture the current runtime, so that the reply's callback can spawn the retry on it. There is no runtime if the
     // node has stopped.
     let runtime = Handle::try_current();
     let retry = (backend.clone(), device.clone(), command.clone());
     let answered = ReplyHandle::once(move |answer| {
-        // Retry only after `Busy`, not after a loss of leadership: the next leader knows which devices are connected to
-        // it.
+        // Retry only after `Busy`. After a loss of leadership no retry is needed, because the next leader knows which
+        // devices are connected to it.
         let busy = answer.err().filter(|refusal| matches!(refusal, Refusal::Busy { .. }));
         let next = busy.and_then(|refusal| refusal.retry_after()).map(|after| Instant::now() + after);
         let (Some(next), Ok(runtime)) = (next.filter(|next| *next <= until), runtime) else { return };

@@ -48,7 +48,7 @@ pub(crate) struct PacketDecoder {
     bytes_max: usize,
     skipping: Option<OversizedMessage>,
     parameters: ConnectionParameters,
-    /// Memory budget for packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
+    /// The memory budget, in bytes, for packets larger than [`PACKET_BYTES_MAX`]. Shared by all connections.
     budget: Option<Arc<Semaphore>>,
     /// This connection's share of the budget for the packet that is being read.
     reserved: Option<OwnedSemaphorePermit>,
@@ -257,7 +257,7 @@ mod tests {
         let (packets, taken) = read(&[0x10, 0xFF, 0xFF, 0xFF, 0x7F], 4096).await;
         assert_eq!(taken, Err(FrameError::TooLarge { bytes: 268_435_460, max: 4096 }));
         assert!(packets.buffer.capacity() <= 2 * READ_BYTES, "{}", packets.buffer.capacity());
-        // A declared length that is within the limit reserves no memory either.
+        // Even if the declared length is within the limit, no memory is reserved for it.
         let (packets, taken) = read(&[0x30, 0xF0, 0x1F], 4096).await;
         assert!(taken == Ok(None) && packets.buffer.capacity() <= 2 * READ_BYTES);
     }

@@ -36,8 +36,9 @@ impl GroupEvidence {
         groups.iter().any(|group| group.covers(device, site) && is_proven(group))
     }
 
-    /// Checks at login that a group credential covers the device in its twin's site, and that no real gateway serves
-    /// the device. A leaked group key must not take over devices that gateways serve.
+    /// Checks at login that a group credential covers the device in its twin's site, and that no gateway other than the
+    /// node's MQTT gateway serves the device. A leaked group key must not allow a takeover of devices that other
+    /// gateways serve.
     pub(crate) fn check(&self, groups: &[GroupCredential], device: &TwinId, twin: &Office) -> Result<(), String> {
         if !self.is_admitted(groups, device, &twin.site) {
             let site = &twin.site;

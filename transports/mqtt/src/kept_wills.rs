@@ -2,7 +2,7 @@
 //! Also retries wills that the cluster refused when their connections ended.
 //!
 //! After a failover, devices reconnect at their own pace. If a device does not reconnect, its will is published after
-//! its keep-alive timeout, but not before [`WILLS_AFTER`].
+//! its keep-alive timeout or after [`WILLS_AFTER`], whichever is longer.
 //!
 //! **Invariant:** a device that has reconnected has a new attachment, so its twin refuses the old will.
 
@@ -119,8 +119,8 @@ async fn publish_when_due<B: SessionBackend>(server: &MqttServerState<B>) {
 
 /// Computes when each of the stored wills in `left` is due.
 ///
-/// A will that was already scheduled in `before` keeps its deadline if this node has led the device's cell ever since.
-/// The device could have reconnected at any time, regardless of leader changes in other cells.
+/// A will that was already scheduled in `before` keeps its deadline if this node has led the device's cell ever since,
+/// because leader changes in other cells did not prevent the device from reconnecting.
 fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<PendingWill> {
     let before: BTreeMap<&TwinId, &PendingWill> = before.iter().map(|will| (&will.device, will)).collect();
     let pending = |(device, Will { attachment, silence_ms, .. }, owner): (TwinId, Will, OwnerClock)| {

@@ -93,8 +93,8 @@ pub(crate) enum TokenError {
 }
 
 impl DeviceKey {
-    /// Decodes an imported key from the Base64 of a connection string. Returns `None` if it is not Base64, or has a
-    /// length that Azure does not allow.
+    /// Decodes an imported key from the base64 form used in connection strings. Returns `None` if `text` is not base64,
+    /// or if the key has a length that Azure does not allow.
     pub fn from_base64(text: &str) -> Option<Self> {
         STANDARD.decode(text).ok().filter(|key| KEY_BYTES.contains(&key.len())).map(Self)
     }
@@ -126,9 +126,9 @@ impl DeviceKey {
 
     /// Checks that the token is for this device, was signed with this key, and has not expired.
     ///
-    /// The host name in the token's resource is not checked. A device with an imported key may still use the host name
-    /// of its former service, and the node that checks the token does not know the host names of the node that the
-    /// device connected to.
+    /// The host name in the token's resource is not checked, for two reasons. A device with an imported key may still
+    /// use the host name of its former service. And the device may have connected through another node, whose host
+    /// names this node does not know.
     pub(crate) fn check_token(&self, token: &str, device: &TwinId, now: WallTime) -> Result<(), TokenError> {
         self.check_token_of("/devices/", token, device, now)
     }

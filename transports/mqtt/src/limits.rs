@@ -18,7 +18,7 @@ pub const LARGE_PACKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum size of an oversized message that is read, discarded and refused, so that the device does not resend it. A
 /// larger message closes the connection, as does any oversized message under MQTT 5, whose clients know the limit.
 pub const SKIPPED_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum topic length of an oversized message that is discarded, in bytes.
+/// Maximum topic length of an oversized message, in bytes. The topic is kept while the payload is discarded.
 pub const SKIPPED_TOPIC_BYTES_MAX: usize = 4 * 1024;
 /// Size of a connection's read buffer, and of a single read.
 pub const READ_BYTES: usize = 2 * 1024;
@@ -66,8 +66,9 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of QoS 1 messages awaiting a client's PUBACK, the same as AWS's in-flight limit. Further desired
 /// changes wait, and may be combined into one.
 pub const UNCONFIRMED_MAX: u16 = 100;
-/// Time after sending a QoS 0 message from which any packet from the device counts as an acknowledgement. No packet
-/// spends this long in transit, so the packet proves that the connection was still alive when the message was sent.
+/// Once this time has passed since a QoS 0 message was sent, any packet from the device counts as its acknowledgement.
+/// No packet spends this long in transit, so the packet proves that the connection was still alive when the message was
+/// sent.
 pub const QOS0_CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for connections to close, when the node stops or a QUIC session has ended.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,15 +116,15 @@ pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;
 /// Length of the listen backlog, set to Linux's default maximum because a whole fleet connects at once after a node
 /// restarts.
 pub const BACKLOG: u32 = 4096;
-/// Memory budget for caching the state last sent to each AWS client for each subscribed thing. It fits a thousand
-/// maximum-size twins, or typical twins for the maximum number of clients. Beyond it, subscriptions to further things
-/// are refused.
+/// Memory budget for caching the state last sent to each AWS client for each subscribed thing. Enough for a thousand
+/// maximum-size twins, or for the maximum number of clients with typical twins. Once the budget is used up,
+/// subscriptions to further things are refused.
 pub const LAST_SENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of updates of `desired` that are queued individually for a connected device. Beyond this, the device
 /// gets one combined update.
 pub const UPDATES_MAX: usize = 16;
-/// Memory budget for the queued updates of all devices. It fits a hundred updates of whole sections, or full queues of
-/// typical updates.
+/// Memory budget for the queued `desired` updates of all devices. Enough for a hundred updates of whole sections, or
+/// for full queues of typical updates.
 pub const UPDATES_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Interval at which the logins of connected devices are checked again. A device stays connected at most this long
 /// after its token expires or it is disabled.
@@ -133,9 +134,9 @@ pub const LOGIN_CHECK_BATCH: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Delay before an AWS client retries attaching a thing, after finding that it is not the device of any thing, or that
-/// a gateway serves the thing. Meanwhile its certificate's registration may change, or that gateway may detach the
-/// thing.
+/// Delay before an AWS client's session retries attaching a thing, after finding that the client is not the device of
+/// any thing, or that a gateway serves the thing. During the delay, the certificate's registration may change, or that
+/// gateway may detach the thing.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Delay before an AWS client's session retries giving each of a thing's shadows its own version.
 pub(crate) const SHADOW_VERSIONS_RETRY_AFTER: Duration = Duration::from_secs(60);

@@ -114,8 +114,8 @@ impl DeviceMailbox {
         }
     }
 
-    /// Takes the queued update that follows version `known`, if there is one. The change flag is set again if more
-    /// updates are queued.
+    /// Dequeues the update that follows version `known`, if there is one. If more updates are queued, sets the flag for
+    /// a changed `desired` again.
     pub(crate) fn next_update(&self, known: Version) -> Option<Vec<Op>> {
         let mut waiting = self.waiting.lock();
         let next = waiting.updates.after(known);

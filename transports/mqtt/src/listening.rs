@@ -19,7 +19,8 @@ const CONFIRMS: u32 = 1 << 1;
 const CALLS: u32 = 1 << 2;
 /// Subscription bit: the device subscribes to refusals.
 const REFUSALS: u32 = 1 << 3;
-/// Marks a session without subscriptions. Earlier releases correctly read this value as no subscriptions.
+/// The bit pattern for a session that exists but has no subscriptions. Earlier releases correctly read this value as no
+/// subscriptions.
 const EMPTY: u32 = CONFIRMS;
 /// The number of subscription bits per dialect.
 const BITS: u32 = 4;
@@ -57,7 +58,7 @@ impl Subscriptions {
     }
 }
 
-/// The MQTT sessions of all dialects, as the bit field that the twin stores.
+/// A device's MQTT sessions for all dialects, as the bit field that the twin stores.
 ///
 /// A session without subscriptions is distinct from no session: if the CONNACK reports no session, the client discards
 /// the messages that it has yet to resend.
@@ -76,7 +77,7 @@ impl StoredSubscriptions {
         Self(self.0 & !own | bits)
     }
 
-    /// A dialect's session, if it has one.
+    /// Returns the subscriptions of a dialect's session, or `None` if the dialect has no session.
     pub(crate) fn session(self, dialect: TopicDialect) -> Option<Subscriptions> {
         let own = ((1 << BITS) - 1) << shift(dialect);
         (self.0 & own != 0).then(|| Subscriptions::of_bits(self.0, dialect))

@@ -132,8 +132,8 @@ pub(crate) fn login(
     }
 
     let will = match dialect {
-        // IoT Hub publishes only wills to the telemetry topic. Other wills are ignored, not refused, so that existing
-        // firmware can connect.
+        // IoT Hub publishes a will only if its topic is the telemetry topic. Other wills are ignored, not refused, so
+        // that existing firmware can connect.
         TopicDialect::Azure => connect.will.as_ref().and_then(|will| azure::telemetry_will(will, &device)),
         TopicDialect::Plain => connect.will.clone(),
     };

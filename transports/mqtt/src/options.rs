@@ -37,7 +37,7 @@ pub enum MqttIncident {
     TlsFailed {
         /// The client's address.
         peer: SocketAddr,
-        /// The client refused the node's certificate.
+        /// Whether the client refused the node's certificate.
         distrusts: bool,
         /// The reason for the failure.
         why: String,
@@ -76,8 +76,8 @@ pub trait CredentialLookup: Send + Sync {
         Some(Box::new(|_, _, _| Some(Vec::new())))
     }
 
-    /// Records that a device's certificate, identified by these thumbprints, is from now on valid only while a group
-    /// credential admits it.
+    /// Records that a device's certificate, identified by these thumbprints, now depends on a group credential: the
+    /// certificate stays valid only while a group credential admits it.
     fn follow(&self, _device: &TwinId, _thumbprints: Vec<Vec<u8>>) -> BoxedFuture<Result<(), Refusal>> {
         Box::pin(async { Ok(()) })
     }
@@ -260,7 +260,7 @@ pub struct MqttOptions {
     pub certificates: Arc<dyn CredentialLookup>,
     /// The store for the persistent sessions of AWS clients.
     pub client_sessions: Arc<dyn ClientSessions>,
-    /// The routing to the node that serves a client.
+    /// Routes each client to the node that serves it.
     pub nodes: Arc<dyn DeviceRouting>,
     /// Called for each security event.
     pub on_incident: Arc<dyn Fn(MqttIncident) + Send + Sync>,

@@ -19,7 +19,7 @@ pub(crate) enum ClientPacket {
     DisconnectWithWill,
 }
 
-/// A CONNECT packet: the identity that a client claims.
+/// A CONNECT packet, including the identity that the client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectPacket {
     pub(crate) protocol: Protocol,
@@ -53,7 +53,7 @@ pub(crate) struct SubscriptionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetainPolicy {
     Always,
-    /// Only if the subscription is new.
+    /// Send retained messages only if the subscription is new.
     IfNew,
     Never,
 }

@@ -38,7 +38,7 @@ impl PlainMessageKind<'_> {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Rejection {
     pub(crate) path: Path,
-    /// The rejected value; `None` for the value that the device was last sent.
+    /// The rejected value. `None` means the value that was last sent to the device.
     pub(crate) value: Option<Value>,
     pub(crate) reason: String,
 }
@@ -65,7 +65,7 @@ pub(crate) fn own<'a>(topic: &'a str, device: &TwinId) -> Option<&'a str> {
     topic.strip_prefix("twins/")?.strip_prefix(device.as_str())?.strip_prefix('/')
 }
 
-/// Parses a topic; `None` if this device may not publish to it.
+/// Parses a topic. Returns `None` if the device may not publish to that topic.
 pub(crate) fn parse_topic<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKind<'a>> {
     let (what, name) = match own(topic, device)? {
         "reported" => return Some(PlainMessageKind::Report),

@@ -29,8 +29,8 @@ const POLL: &str = "$dps/registrations/GET/iotdps-get-operationstatus";
 /// it by position.
 const OPERATION_ID: &str = "4.0000000000000000.00000000-0000-0000-0000-000000000000";
 
-/// The id in a DPS user name, `{scope}/registrations/{id}/api-version=...`. Any scope is accepted, and the version may
-/// be missing.
+/// Extracts the registration id from a DPS user name, `{scope}/registrations/{id}/api-version=...`. Any scope is
+/// accepted, and the version may be missing.
 pub(crate) fn registration_id(user: &str) -> Option<&str> {
     let is_version = |text: &str| text.starts_with('?') || text.starts_with("api-version=");
     let rest = user.split_once('/')?.1.strip_prefix("registrations/")?;
@@ -39,8 +39,9 @@ pub(crate) fn registration_id(user: &str) -> Option<&str> {
     (is_version(version) || version.is_empty() && !id.is_empty() && !is_version(id)).then_some(id)
 }
 
-/// Serves an authenticated device until it disconnects, `link` is ended, or [`PROVISIONING_TIMEOUT`] has passed. `hub`
-/// is the host name to which the device is assigned, and `audit` records a refused request.
+/// Serves an authenticated device until it disconnects, `link` is told to close the connection, or
+/// [`PROVISIONING_TIMEOUT`] has passed. `hub` is the host name to which the device is assigned, and `audit` records a
+/// refused request.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut PacketStream<S>,
     link: &DeviceMailbox,

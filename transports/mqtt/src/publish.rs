@@ -29,7 +29,8 @@ use crate::{azure, plain};
 /// The status that a caller gets if the device's response to a method call is refused.
 const ANSWER_REFUSED: i32 = 500;
 
-/// Starts the span of a PUBLISH, if it is sampled. The topic is left out, since it may carry the device's values.
+/// Starts the tracing span of a PUBLISH, if it is sampled. The topic is left out, since it may carry the device's
+/// values.
 pub(crate) fn publish_span(gateway: &GatewayId) -> Span {
     let span = Span::start("mqtt publish", SpanKind::Consumer, None);
     span.set("messaging.system", "mqtt");
@@ -155,7 +156,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.commit_state(StateBody::Report(ops), bytes).await
     }
 
-    /// Records the device's rejection of a desired property, unless the property has changed since.
+    /// Records the device's rejection of a desired property, unless the rejected value is no longer the desired value.
     async fn reject(
         &mut self,
         plain::Rejection { path, value, reason }: plain::Rejection,

@@ -97,8 +97,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         let client = self.quic_client(&connection, peer);
         self.serve(PreLoginConnection { stream, client, is_forwarded: false, slot, until }).await;
 
-        // Dropping the connection together with its stream would lose the last packets. Wait for the client to read
-        // them and close the connection.
+        // Dropping the connection together with its stream would lose the last packets. Wait until the client has read
+        // them and closed the connection.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;
     }
 

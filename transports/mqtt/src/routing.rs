@@ -1,4 +1,5 @@
-//! Routes a client after its CONNECT. With several cells, the identity that it claims decides which node serves it.
+//! Routes a client after its CONNECT. In a cluster with several cells, the client's claimed identity decides which node
+//! serves the client.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::packet::{ClientPacket, ConnectPacket};
 use crate::serve::MqttServerState;
 use crate::wire::PacketStream;
 
-/// The identity that the client claims; `None` if the CONNECT has no valid one.
+/// Returns the identity that the client claims, or `None` if the CONNECT has no valid identity.
 fn claimed_identity(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
     if aws::is_client(connect, certificate) {
         return certificate.map(|key| ClaimedIdentity::Client(key.sha256));

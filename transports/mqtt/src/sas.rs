@@ -17,7 +17,8 @@ pub(crate) const SCHEME: &str = "SharedAccessSignature ";
 /// any order.
 #[derive(Debug)]
 pub struct SasToken<'a> {
-    /// The resource exactly as it was sent and signed: some clients write `%2f`, and others `%2F`.
+    /// The resource exactly as it was sent and signed. It cannot be re-encoded for verification, because some clients
+    /// write `%2f` and others `%2F`.
     sent: &'a str,
     resource: String,
     signature: Vec<u8>,

@@ -67,7 +67,7 @@ pub(crate) struct PortProtocols {
 pub(crate) struct PreLoginConnection<S> {
     pub(crate) stream: S,
     pub(crate) client: TlsClient,
-    /// Whether another node has forwarded the connection. It is never forwarded a second time.
+    /// Whether another node has forwarded the connection. A connection is forwarded at most once.
     pub(crate) is_forwarded: bool,
     pub(crate) slot: PreLoginSlot,
     /// The deadline for authentication.
@@ -343,7 +343,7 @@ impl<B: SessionBackend> MqttServerState<B> {
     }
 
     /// Checks that an authenticated device is registered and, if it logged in with a group credential, that it belongs
-    /// to the group. Returns its site's gateway and its twin.
+    /// to the group. Returns the gateway of the device's site, and the device's twin.
     async fn admit(&self, login: &DeviceLogin) -> Result<(Arc<SiteGateway>, TwinView), ConnectRefusal> {
         let device = &login.device;
         let failed = |refusal: Refusal| refused(device, &refusal);
@@ -437,8 +437,8 @@ fn refused(device: &TwinId, refusal: &Refusal) -> ConnectRefusal {
         _ => ConnackFailure::Unavailable,
     };
     let why = match refusal {
-        // Replace the refusal's usual advice, which is meant for gateways: a site's enrolment policy never admits MQTT
-        // devices.
+        // Replace the refusal's usual advice, which is meant for gateways. That advice does not apply here, because a
+        // site's enrolment policy never admits MQTT devices.
         Refusal::NotFound { .. } => format!("there is no twin {device}: register or import the device first"),
         refusal => refusal.to_string(),
     };

@@ -57,7 +57,7 @@ pub(crate) struct DeviceSession<S, B> {
     pub(crate) first_skipped_patch: Option<Version>,
     pub(crate) unconfirmed: UnackedPublishes,
     pub(crate) unacked_qos0: Option<UnackedDesiredChange>,
-    /// Set while handling a SUBSCRIBE that asks not to be sent the current `desired`.
+    /// Set while handling a SUBSCRIBE in which the client asks not to receive the current `desired`.
     skips_current: bool,
     /// Whether the cluster has stored the device's will.
     pub(crate) has_stored_will: bool,
@@ -128,8 +128,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             );
         }
 
-        // A DISCONNECT may still be unread, if a failed write or the device's immediate reconnect ended this session
-        // first. That DISCONNECT still discards the will.
+        // The device's DISCONNECT may still be unread, if a failed write or the device's immediate reconnect ended this
+        // session first. Even an unread DISCONNECT discards the will.
         let was_cut_short =
             matches!(ended, DisconnectReason::Closed(_) | DisconnectReason::Lost | DisconnectReason::NotTaken(_));
         if was_cut_short && self.wire.has_unread_disconnect().await {
@@ -212,7 +212,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.commands.audit_refusal(&format!("the device may not subscribe to {:?}", &*wanted.filter));
         }
         if std::mem::take(&mut self.skips_current) {
-            // Read the version before the SUBACK, so that every later change is delivered.
+            // Read the version of `desired` before sending the SUBACK, so that every later change is delivered.
             self.known = self.commands.view().await?.desired_version().map_err(unreadable)?;
         }
         self.store_subscriptions(self.subscriptions_to_store()).await?;
@@ -230,8 +230,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         TwinCommand::Listens { gateway: self.commands.sender.gateway.clone(), listens }
     }
 
-    /// Stores the subscriptions in the twin if they have changed, and waits for the commit. A SUBACK is sent only
-    /// afterwards.
+    /// Stores the subscriptions in the twin if they have changed, and waits for the commit. Must complete before the
+    /// SUBACK is sent.
     pub(crate) async fn store_subscriptions(&mut self, stored: StoredSubscriptions) -> Result<(), DisconnectReason> {
         if stored != self.stored {
             self.commands.ask(self.listens(stored), 0).await?.map_err(DisconnectReason::NotTaken)?;
@@ -305,7 +305,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.send_publish(&topic, payload.into_bytes()).await
     }
 
-    /// Publishes a response or a call. These use QoS 0, because they are only meaningful on this connection.
+    /// Publishes a response or a method call. Uses QoS 0, because these messages are meaningful only on this
+    /// connection.
     pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
         if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
             tracing::info!(device = %self.login.device, topic, "dropping message that exceeds the device's maximum packet size");

@@ -43,7 +43,7 @@ pub(crate) struct ClientKey {
     pub(crate) id: Arc<str>,
 }
 
-/// The virtual gateway that serves a site's MQTT devices. Each instance serves for one gateway session.
+/// The virtual gateway that serves a site's MQTT devices. An instance lasts for one gateway session.
 #[derive(Debug)]
 pub(crate) struct SiteGateway {
     gateway: GatewayId,
@@ -145,7 +145,7 @@ impl SiteGateway {
         take(&self.links, device, link);
     }
 
-    /// Returns the sender identity (gateway, outbox and stay) for the messages that arrive on this connection.
+    /// Returns the sender identity (gateway, outbox and `Stay`) for the messages that arrive on this connection.
     pub(crate) fn sender(&self, link: &DeviceMailbox) -> MessageSender {
         let stay = Stay { boot: Boot::new(link.number), counter: 1 };
         MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
@@ -276,7 +276,7 @@ impl<B: SessionBackend> SiteGateways<B> {
     /// All connected devices of all sites.
     pub(crate) fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
         let of_site = |opened: &SiteSessionSlot<B>| {
-            // A locked session is being opened, and has no devices yet.
+            // If the lock is held, the session is still being opened and has no devices yet.
             let opened = opened.try_lock().ok()?;
             Some(opened.as_ref()?.site.connected())
         };
@@ -286,7 +286,7 @@ impl<B: SessionBackend> SiteGateways<B> {
     /// Closes the connections of all devices and AWS clients, with this reason.
     pub(crate) fn close(&self, why: &str) {
         for opened in self.by_id.lock().values() {
-            // A locked session is being opened, and has no devices yet.
+            // If the lock is held, the session is still being opened and has no devices yet.
             if let Ok(Some(session)) = opened.try_lock().as_deref() {
                 session.site.close("stopping", why);
             }

@@ -8,8 +8,8 @@
 //! reconnects at once after a node's restart is therefore admitted in order. Immediate eviction would hit the
 //! connections that are closest to finishing their login, and those devices would just reconnect.
 //!
-//! A source that holds more than an eighth of the slots is a *crowd*. A connection from a source with less than that
-//! share skips the queue, and evicts the crowd's oldest connection at once.
+//! A source address that holds more than an eighth of the slots is a *crowd*. While there is a crowd, a connection from
+//! a source with less than an eighth of the slots skips the queue, and evicts the crowd's oldest connection at once.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -98,8 +98,9 @@ impl PreLoginTable {
         Some(gone)
     }
 
-    /// Returns the next connection to evict, and the time at which its protection from eviction ends. That connection
-    /// is the oldest among those of the sources with the most connections.
+    /// Returns the next connection to evict, and the time at which its protection from eviction ends. Chooses the
+    /// oldest connection of the source with the most connections; if several sources tie, the oldest of all their
+    /// connections.
     fn next_to_evict(&self) -> Option<(u64, Instant)> {
         let most = self.by_source.most();
         let next = self.by_age.iter().find(|(_, connection)| self.by_source.of(connection.source) == most);

@@ -14,8 +14,8 @@ use crate::login::TopicDialect;
 #[derive(Debug)]
 struct UnackedPublish {
     packet: Pid,
-    /// The version of `desired` that counts as delivered once this publish is acknowledged. If the following publish is
-    /// acknowledged first, this field takes over its version.
+    /// The version of `desired` that counts as delivered once this publish is acknowledged. In Azure's dialect, if the
+    /// next publish is acknowledged first, this field is raised to that publish's version.
     version: Version,
 }
 
@@ -32,7 +32,7 @@ impl UnackedPublishes {
         self.sent.len() < receive_max.min(UNCONFIRMED_MAX).into()
     }
 
-    /// Adds a change, and returns an unused packet id for it.
+    /// Records a change as unacknowledged, and returns an unused packet id for its PUBLISH.
     pub(crate) fn add(&mut self, version: Version) -> Pid {
         self.last += 1;
         while self.sent.iter().any(|sent| sent.packet == self.last) {

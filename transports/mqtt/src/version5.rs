@@ -127,7 +127,7 @@ pub(crate) fn connack(
     let keep_alive_max = KEEP_ALIVE_MAX.as_secs() as u16;
     let has_keep_alive = (1..=keep_alive_max).contains(&parameters.keep_alive_seconds);
     let properties = ConnackProperties {
-        // Omitted if the client gets the interval that it requested.
+        // Omitted if the client gets the session expiry interval that it requested.
         session_expiry_interval: Some(state.kept_seconds)
             .filter(|kept| parameters.session_seconds > 0 && parameters.session_seconds != *kept),
         max_qos: Some(QoS::Level1),
@@ -174,7 +174,7 @@ pub(crate) fn puback(
     refusing_puback(parameters, packet, reason_code, refusal)
 }
 
-/// Refuses a message because the client may not publish to its topic.
+/// Encodes a PUBACK that refuses a message because the client may not publish to its topic.
 pub(crate) fn forbidding_puback(parameters: &ConnectionParameters, packet: Pid, why: &str) -> Result<VarBytes, Error> {
     refusing_puback(parameters, packet, PubackReasonCode::NotAuthorized, &why)
 }

@@ -116,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
         if !is_replaced && self.has_stored_will {
             match publish_stored(&self.commands, &topic, &payload, self.clock.wall()).await {
-                // A newer connection has attached the device. An event is still published, below.
+                // A newer connection has attached the device. A will that is an event is still published, below.
                 Err(Refusal::Superseded) if is_event => {}
                 Ok(()) | Err(Refusal::Superseded) => return,
                 Err(refusal) => {
@@ -182,8 +182,8 @@ mod tests {
     use crate::ended::{DISABLED, STOPPING, TOKEN_ENDED};
     use crate::scripted::session;
 
-    /// Closes a session with the reason `why`, and returns how many commands it submits for its will, whose topic is
-    /// `topic`.
+    /// Closes a session whose will has the topic `topic`, with the reason `why`. Returns the number of commands that
+    /// the session submits for the will.
     async fn published(topic: &str, why: &str) -> usize {
         published_after(&[], topic, why).await
     }
@@ -215,7 +215,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_disconnect_that_is_unread_when_the_device_reconnects_discards_the_will() {
-        // More bytes than a single read returns.
+        // Queue more bytes than a single read returns.
         let pings = [0xC0_u8, 0].repeat(1500);
         assert_eq!(published_after(&pings, "twins/lamp/events/gone", REPLACED).await, 1);
         let unread = [pings, vec![0xE0, 0]].concat();

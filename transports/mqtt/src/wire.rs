@@ -91,8 +91,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
                 Ok(None) => {}
             }
 
-            // Renews tokio's cooperative scheduling budget, without which a read can be pending although bytes have
-            // arrived.
+            // Yield to renew tokio's cooperative scheduling budget. With the budget exhausted, a read returns `Pending`
+            // even if bytes have arrived.
             yield_now().await;
             let before = self.unconsumed().len();
             let has_read = tokio::select! {
@@ -216,7 +216,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.write(packet.as_ref()).await
     }
 
-    /// Writes and flushes within [`ANSWER_TIMEOUT`].
+    /// Writes and flushes the bytes, with [`ANSWER_TIMEOUT`] as the timeout.
     async fn write(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
         let write = async {
             self.stream.write_all(bytes).await?;

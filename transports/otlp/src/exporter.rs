@@ -54,7 +54,8 @@ pub struct SpanExporterHandle {
 }
 
 impl SpanExporterHandle {
-    /// Installs the process's tracer; `None` if no collector is set. Must be called on a tokio runtime.
+    /// Starts the exporter and installs the process's tracer. Returns `None` if no collector is configured. Must be
+    /// called on a tokio runtime.
     pub fn start(options: ExporterOptions<'_>) -> Result<Option<Self>, OtlpError> {
         let Some(endpoint) = endpoint(options.endpoint) else { return Ok(None) };
         let exporter = SpanExporter::builder()

@@ -101,7 +101,7 @@ impl Tracer for OtlpTracer {
     }
 }
 
-/// Completes the span, which is exported when it is dropped.
+/// Copies `data` into the span. The span is exported when it is dropped.
 fn export(span: &Span, data: &SpanData) {
     span.context().span().update_name(data.name.clone());
     for (key, value) in PROCESS_ATTRIBUTES.get().into_iter().flatten() {

@@ -30,9 +30,10 @@ use crate::signature::sign;
 pub struct Delivery {
     /// The item's site.
     pub site: SiteId,
-    /// Identifies the site's queue. Changes when the site is recreated or the cluster is restored.
+    /// Identifies the site's delivery queue. The value changes when the site is recreated or the cluster is restored.
     pub stream: u64,
-    /// The item's position in the stream. For a gap item, the number of items dropped so far.
+    /// The item's position in the site's queue. For a gap item, which reports dropped items, this is the total number
+    /// of items dropped so far.
     pub sequence: u64,
     /// The item.
     pub item: Item,
@@ -204,7 +205,7 @@ impl SinkClient {
     }
 }
 
-/// The scheme and the credentials of the `Authorization` header.
+/// Returns the scheme and the credentials for the `Authorization` header, if the sink has credentials.
 fn authorization(format: SinkFormat, target: &SinkTarget, endpoint: &Endpoint) -> Option<(&'static str, String)> {
     let scheme = if format == SinkFormat::Influx { "Token" } else { "Bearer" };
     let basic = |(user, password)| ("Basic", STANDARD.encode(format!("{user}:{password}")));

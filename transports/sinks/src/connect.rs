@@ -115,7 +115,7 @@ impl Route {
     async fn connect_tcp(&self) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
-        // The connectors read only the host and the port.
+        // The connectors use only the host and port of this URI, so its scheme does not matter.
         let receiver: Uri = format!("http://{}", self.endpoint.host_and_port()).parse()?;
         let stream = match &self.proxy {
             None => tcp.call(receiver).await?,

@@ -31,7 +31,7 @@ pub enum SendError {
     /// The connection failed or timed out.
     #[error("{0}")]
     Connection(String),
-    /// The sink's configuration is unusable, or an MQTT broker currently accepts no messages.
+    /// The sink's configuration is unusable, or an MQTT broker temporarily refused at least one message of the batch.
     #[error("{0}")]
     Configuration(String),
 }
@@ -64,7 +64,8 @@ impl SendError {
     }
 }
 
-/// Returns the message of the innermost cause. The outer errors only name the layers of a library.
+/// Returns the message of the innermost error in the `source` chain. The outer errors only say in which library layer
+/// the failure occurred.
 pub(crate) fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> String {
     while let Some(source) = error.source() {
         error = source;

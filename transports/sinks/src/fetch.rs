@@ -16,7 +16,7 @@ use crate::limits::REQUEST_TIMEOUT;
 use crate::proxy::{process_environment, proxy_for};
 use crate::reason::Secrets;
 
-/// The fields of a POST, by name.
+/// The form fields of a POST, as pairs of name and value.
 pub type Form<'a> = &'a [(&'a str, &'a str)];
 
 /// Sends HTTP requests. TLS is required unless the server is on this machine.

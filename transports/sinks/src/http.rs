@@ -104,8 +104,8 @@ fn pause(text: &str, now: WallTime) -> Option<Duration> {
     text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
-/// Reads a response body up to the size limit. Only the status determines success: an oversized, stalled or truncated
-/// body just closes the connection.
+/// Reads a response body up to the size limit. Never fails, because only the status determines a request's success. An
+/// oversized, stalled or truncated body just closes the connection.
 async fn read_beginning(mut body: Incoming) -> Vec<u8> {
     let deadline = Instant::now() + BODY_TIMEOUT;
     let mut bytes = Vec::new();
@@ -140,7 +140,8 @@ impl tower_service::Service<Uri> for Connector {
     }
 }
 
-/// A stream that tells the client whether it leads to a forwarding proxy, which needs absolute URLs in requests.
+/// A stream that tells hyper's client whether the peer is a forwarding proxy. Requests to such a proxy need absolute
+/// URLs.
 struct HttpStream {
     stream: Box<dyn Stream>,
     is_forwarded: bool,

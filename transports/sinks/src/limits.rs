@@ -6,7 +6,8 @@ use std::time::Duration;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for reading a response body, which is needed only to explain the status.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Idle time after which a connection is not reused. Below the MQTT keep-alive, so that no ping is needed.
+/// Idle time after which a connection is not reused. Shorter than the MQTT keep-alive interval, so that an idle
+/// connection needs no pings.
 pub const IDLE_MAX: Duration = Duration::from_secs(30);
 /// The keep-alive that an MQTT client announces, in seconds.
 pub const MQTT_KEEP_ALIVE_S: u16 = 60;
@@ -37,15 +38,15 @@ pub const FORMER_SECRETS_MAX: usize = 3;
 pub const INFLUX_BATCH: usize = 4096;
 /// Maximum number of alerts in a request to Alertmanager.
 pub const ALERTS_BATCH: usize = 64;
-/// How long the alert for an open alarm keeps firing in Alertmanager unless it is resent. Longer than a restart and the
-/// maximum retry backoff.
+/// How long the alert for an open alarm keeps firing in Alertmanager unless it is resent. Longer than a node's restart
+/// and the maximum retry backoff.
 pub const ALERT_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// How long a test alert or a gap alert fires. Matches Alertmanager's default.
 pub const NOTICE_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// Maximum tolerated lag of Alertmanager's clock, in milliseconds. Alertmanager does not resolve a firing alert whose
 /// end time is still in the future by its clock.
 pub const ALERT_CLOCK_SKEW_MS: u64 = 10_000;
-/// Maximum number of unacknowledged MQTT messages in flight.
+/// Maximum number of messages in a batch for an MQTT broker.
 pub const MQTT_BATCH: usize = 64;
 /// Maximum length of an event's payload or an alarm's details in a chat message, in characters.
 pub const CHAT_DETAILS_CHARS_MAX: usize = 200;
@@ -56,10 +57,10 @@ pub const ADDRESS_BYTES_MAX: usize = 254;
 /// Longest subject of an e-mail, in characters.
 pub const SUBJECT_CHARS_MAX: usize = 200;
 
-/// Maximum total size of a mail server's replies before the TLS handshake.
+/// Maximum total size of the replies that a mail server sends before the STARTTLS handshake.
 pub const SMTP_GREETING_BYTES_MAX: u64 = 16 * 1024;
 
-/// Longest wait for the greeting and for the reply to a command, by RFC 5321, 4.5.3.2.
+/// Timeout for the server's greeting and for the reply to a command (RFC 5321, 4.5.3.2).
 pub const SMTP_COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Timeout for the reply to DATA (RFC 5321, 4.5.3.2).
@@ -96,8 +97,8 @@ pub const SERVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(10), Durat
 /// Initial and maximum backoff after a 4xx reply for a recipient. Greylisting usually lasts up to five minutes.
 pub const DEFERRED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(5 * 60));
 
-/// Initial and maximum backoff after a 5xx reply for a recipient or the login. This allows four logins in ten minutes;
-/// fail2ban bans at five.
+/// Initial and maximum backoff after a 5xx reply to a recipient or to the login. These values allow four login attempts
+/// in ten minutes; fail2ban bans a client after five.
 pub const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(15 * 60));
 
 /// How long an address's failures are remembered after its last failed attempt.

@@ -12,7 +12,7 @@ pub(crate) fn process_environment(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// Returns the proxy for an endpoint. An unusable proxy is an error, so that nothing bypasses it.
+/// Returns the proxy for an endpoint. An unusable proxy setting is an error, so that requests never bypass the proxy.
 pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Result<Option<Intercept>, String> {
     let read = |name: &str| {
         [name, &name.to_lowercase()].into_iter().find_map(|name| environment(name).filter(|value| !value.is_empty()))

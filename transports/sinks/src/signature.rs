@@ -25,8 +25,8 @@ pub fn former_secrets(old: Option<&SinkTarget>, secret: Option<&str>, now: WallT
     let mut former = old.former_secrets.clone();
     if let Some(replaced) = old.secret.clone().filter(|replaced| Some(replaced.as_str()) != secret) {
         former.retain(|(_, until)| now < *until);
-        // Keep the oldest secrets. Each change of the URL generates a new secret, so after several mistyped URLs the
-        // receiver still uses the oldest secret.
+        // Keep the oldest secrets. Each change of the URL generates a new secret, so after several edits with mistyped
+        // URLs, the receiver still has only the oldest secret.
         former.truncate(FORMER_SECRETS_MAX - 1);
         former.push((replaced, now.plus(SECRET_OVERLAP)));
     }

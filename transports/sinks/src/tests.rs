@@ -163,7 +163,8 @@ async fn a_broker_that_has_accepted_mqtt_5_is_never_asked_for_3_1_1() {
     let addr = listener.local_addr().unwrap();
     let server = Server::start(200, "").await;
     let client = server.client(&format!("mqtt://{addr}"), json!({"format": "mqtt"}), &addr.to_string()).unwrap();
-    // The broker accepts only its first client, and closes each connection immediately, as during a restart.
+    // The broker sends a CONNACK only on the first connection, and closes every connection immediately, as during a
+    // restart.
     let broker = async {
         let mut connack: &[u8] = &[0x20, 3, 0, 0, 0];
         loop {

@@ -1,5 +1,5 @@
-//! Builds a TLS client configuration from PEM text. Errors are sentence fragments, to which the caller prepends the
-//! name of the PEM source.
+//! Builds a TLS client configuration from PEM text. Error messages are sentence fragments, such as "has no certificate
+//! in PEM format". The caller prepends the name of the PEM source.
 
 use std::sync::Arc;
 

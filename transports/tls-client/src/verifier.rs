@@ -37,7 +37,8 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.chains.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // webpki checks the validity period before the issuer, so only the name remains to be checked.
+            // The certificate itself is trusted. webpki checks the validity period before the issuer, so only the host
+            // name remains to be checked.
             Err(Error::InvalidCertificate(error)) if lacks_issuer(&error) && self.trusted.contains(own) => {
                 verify_server_name(&ParsedCertificate::try_from(own)?, name).map(|()| ServerCertVerified::assertion())
             }
@@ -100,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// The parameters that `openssl req -x509` uses.
+    /// Returns parameters for a certificate that is marked as a CA, as `openssl req -x509` does.
     fn marked_as_ca(name: &str) -> CertificateParams {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);

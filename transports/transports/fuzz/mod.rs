@@ -1,5 +1,5 @@
-//! Fuzz targets, also run by `cargo test` over the corpus: no input may panic, and equivalent representations give the
-//! same result.
+//! Fuzz targets, which `cargo test` also runs over the corpus. They check that no input causes a panic, and that
+//! equivalent representations give the same result.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -44,7 +44,7 @@ fn assert_round_trip(frame: &Frame) {
 
 fn written(frame: &Frame) -> BytesMut {
     let mut out = BytesMut::new();
-    // Four-byte floats are re-encoded in eight bytes, so a frame of the maximum size can double.
+    // Four-byte floats are re-encoded in eight bytes, so a re-encoded frame can be up to twice the maximum frame size.
     encode(frame, 2 * FRAME_BYTES_MAX, &mut out).expect("what is read can be written");
     out
 }

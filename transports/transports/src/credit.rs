@@ -43,14 +43,15 @@ impl NodeLoad {
         self.fill_permille < EVENTS_FULL_PERMILLE
     }
 
-    /// The load for a stream of events, scaled so that the window is zero exactly when events are refused.
+    /// Returns the load as it applies to a stream of events: `fill_permille` is scaled so that the credit window is
+    /// zero exactly when events are refused.
     #[must_use]
     pub const fn of_events(self) -> Self {
         let fill_permille = self.fill_permille.saturating_mul(CREDIT_FULL_PERMILLE) / EVENTS_FULL_PERMILLE;
         Self { fill_permille, ..self }
     }
 
-    /// The window of one stream while `sessions` sessions are open.
+    /// Returns the credit window of one stream, in bytes, while `sessions` sessions are open.
     ///
     /// **Invariant:** below [`CREDIT_FULL_PERMILLE`] the window is at least [`CREDIT_WINDOW_BYTES_MIN`], so every
     /// stream makes progress.
@@ -79,7 +80,7 @@ pub struct CreditExceeded {
     pub received: u64,
 }
 
-/// The node's side of a stream.
+/// The node's side of a stream's credit accounting.
 #[derive(Clone, Debug)]
 pub struct CreditGranter {
     granted: u64,
@@ -90,7 +91,7 @@ pub struct CreditGranter {
 }
 
 impl CreditGranter {
-    /// Starts with the credit that the welcome granted.
+    /// Starts with the initial credit, which the `Welcome` frame granted.
     pub fn new(granted: u64) -> Self {
         Self { granted, received: 0, answered: 0, starved_since: None }
     }
@@ -131,10 +132,11 @@ impl CreditGranter {
     }
 }
 
-/// The gateway's side of a stream.
+/// The gateway's side of a stream's credit accounting.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CreditAllowance {
-    /// The granted total. `None`: the node does not use credit, and accepts each batch or responds `busy`.
+    /// The total credit granted. `None` if the node does not use credit, and instead accepts each batch or responds
+    /// `busy`.
     granted: Option<u64>,
     sent: u64,
     /// Cost of the batches that were sent and are not yet answered.
@@ -142,7 +144,7 @@ pub struct CreditAllowance {
 }
 
 impl CreditAllowance {
-    /// Starts a new stream with the credit that the welcome granted.
+    /// Starts a new stream with the initial credit, which the `Welcome` frame granted.
     pub fn new(granted: Option<u64>) -> Self {
         Self { granted, sent: 0, in_flight: 0 }
     }
@@ -163,8 +165,8 @@ impl CreditAllowance {
     }
 
     /// Returns whether a batch may be sent now. While batches are in flight, the remaining credit must be at least a
-    /// quarter of their cost. Otherwise each response would trigger a batch only as large as the small credit that it
-    /// granted, and batches would keep shrinking.
+    /// quarter of their cost. Without this rule, each response would trigger a batch only as large as the small credit
+    /// that the response granted, and batches would keep shrinking.
     pub fn may_send(&self) -> bool {
         match self.left() {
             None => true,

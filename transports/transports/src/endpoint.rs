@@ -38,7 +38,7 @@ pub enum EndpointError {
     /// The TLS configuration could not be built from the certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The TLS configuration does not suit QUIC.
+    /// The TLS configuration lacks the cipher suite that QUIC needs for its Initial packets.
     #[error("the TLS configuration is incompatible with QUIC: {0}")]
     CipherSuite(#[from] NoInitialCipherSuite),
     /// The connection attempt could not be started.
@@ -99,8 +99,8 @@ pub(crate) fn server_config(tls: rustls::ServerConfig) -> Result<quinn::ServerCo
 }
 
 /// Creates a gateway's endpoint on a free port, for any number of connections. The endpoint does not accept large
-/// packets: it allocates receive buffers for 2,048 packets of the maximum size that it accepts, and a gateway's box has
-/// little memory.
+/// packets, because its receive buffers hold 2,048 packets of the maximum accepted size, and a gateway's box has little
+/// memory.
 pub fn client_endpoint(peer: SocketAddr) -> Result<Endpoint, EndpointError> {
     let addr = match peer {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

@@ -27,8 +27,8 @@ pub const DEVICE_STREAMS_MAX: u32 = 16 * 1024;
 /// Flow-control window of a stream that carries a device's connection between nodes: enough for a whole section of a
 /// twin as verbose JSON. A larger message takes several windows.
 pub const DEVICE_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
-/// Combined flow-control window of all device streams. Hundreds of devices may send faster than the node commits, and
-/// still leave capacity for the others.
+/// Combined flow-control window of all device streams. Even if hundreds of devices send faster than the node commits,
+/// capacity remains for the other devices.
 pub const DEVICE_STREAMS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 /// Send window for a device that speaks MQTT over QUIC: enough for a whole section of a twin as verbose JSON.
 pub const DEVICE_SEND_WINDOW_BYTES: u64 = 64 * 1024;
@@ -47,9 +47,9 @@ use twin_core::limits::{DEPTH_MAX, NESTING_MAX};
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// Longest serial number of a box: a UUID fits.
 pub const SERIAL_BYTES_MAX: usize = 64;
-/// Longest self-test result of a box that waits for enrolment: one line of a table.
+/// Maximum length of the self-test result of a box that waits for enrolment: enough for one line of a table.
 pub const SELF_TEST_BYTES_MAX: usize = 200;
-/// Largest frame before authentication: a hello is below 1 KiB.
+/// Maximum frame size before authentication. A `Hello` frame is smaller than 1 KiB.
 pub const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 4 * 1024;
 /// Maximum number of messages in a batch: enough for one Raft entry.
 pub const BATCH_MESSAGES_MAX: usize = 256;
@@ -95,8 +95,8 @@ pub const MESSAGE_CREDIT_BYTES: u64 = 768;
 /// Largest credit window. It exceeds what a gateway can have in flight, [`BATCHES_IN_FLIGHT_MAX`] full batches of
 /// typical reports (about 2 MiB), so credit never limits a gateway while the node has capacity.
 pub const CREDIT_WINDOW_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Divisor for a session's minimum share of the node's command budget, however many sessions are open. This many
-/// sessions can therefore send at full speed at once.
+/// A session's share of the node's command budget is at least the budget divided by this number, however many sessions
+/// are open. This many sessions can therefore send at full speed at once.
 pub const CREDIT_ACTIVE_SESSIONS: u64 = 32;
 /// Smallest credit window while the node is not full: a few typical messages.
 pub const CREDIT_WINDOW_BYTES_MIN: u64 = 4 * 1024;
@@ -159,9 +159,9 @@ pub const FRAME_DEPTH_MAX: usize = NESTING_MAX + FRAME_LEVELS_MAX;
 const _: () = assert!(NESTING_MAX >= DEPTH_MAX + 2, "a section of a document nests in properties and in the document");
 /// Largest heartbeat datagram, so that it fits QUIC's smallest packet.
 pub const DATAGRAM_BYTES_MAX: usize = 1024;
-/// A reader's buffer grows by this much at a time while bytes arrive.
+/// Size by which a frame reader's buffer grows at a time while a frame arrives.
 pub const READ_CHUNK_BYTES: usize = 64 * 1024;
-/// Size of an idle reader's buffer. Ten thousand gateways with three streams each take 120 MB.
+/// Size of an idle reader's buffer. For ten thousand gateways with three streams each, these buffers take 120 MB.
 pub const READ_BYTES_MIN: usize = 4 * 1024;
 /// Largest buffer that a reader or writer keeps for reuse with the next frame.
 pub const KEPT_BUFFER_BYTES: usize = 64 * 1024;
@@ -190,7 +190,7 @@ pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 pub const MULTIPLEXED_STREAMS_MAX: usize = (STREAMS_MAX + PROXIED_GATEWAYS_MAX) as usize + 1;
 /// Largest frame of the multiplexer. An alarm waits for one such frame from each stream that has a backlog.
 pub const MULTIPLEXED_BYTES_MAX: usize = 4 * 1024;
-/// Maximum number of unsent bytes in a TCP socket's buffer. They delay an alarm by up to 26 ms at 10 Mbit/s.
+/// Maximum number of unsent bytes in a TCP socket's buffer. These bytes delay an alarm by up to 26 ms at 10 Mbit/s.
 pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
 /// Maximum number of gateways that connect through one proxy gateway: several times the number in a store. Each takes
 /// one stream of the proxy's link.
@@ -207,9 +207,9 @@ pub const STREAM_MESSAGES_MAX: usize = 8;
 /// Idle timeout of a link; TCP alone would keep retrying for a quarter of an hour. A peer that was silent for
 /// [`KEEP_ALIVE_INTERVAL`] is pinged, and has the rest of the timeout to answer.
 pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Upper bound on the peer's silence before a ping, while this side keeps sending messages that need no answer. A
-/// proxied gateway sends such messages while its proxy reports a working link to the node, so the ping only has to
-/// catch faults that nothing else reveals.
+/// Maximum time that the peer may be silent before it is pinged, while this side keeps sending messages that need no
+/// answer. A proxied gateway sends such messages while its proxy reports a working link to the node, so the ping only
+/// has to detect faults that nothing else reveals.
 pub const OPEN_PATH_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
 /// Interval at which the node checks its QUIC connections for incoming traffic. A silent connection may be closed up to
 /// this much earlier than [`LINK_SILENCE_MAX`].
@@ -219,9 +219,9 @@ pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const PROXY_LINGER_MAX: Duration = Duration::from_secs(5);
 /// Size of a connection's buffers for datagrams that wait to be read or sent. Newer heartbeats evict older ones.
 pub const DATAGRAM_BUFFER_BYTES: usize = 8 * 1024;
-/// QUIC's own idle timeout; NAT and radio interruptions in stores last seconds. QUIC restarts this timer with the first
-/// packet sent after the last one received, so the node's check of [`LINK_SILENCE_MAX`] ends a silent connection
-/// earlier.
+/// QUIC's own idle timeout, long enough for NAT and radio interruptions in stores, which last seconds. QUIC restarts
+/// this timer with the first packet sent after the last packet received, so the node's check of [`LINK_SILENCE_MAX`]
+/// ends a silent connection earlier.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Silence after which a side sends a ping. It is well below the idle timeout, and keeps NAT bindings open. It is
 /// longer than [`HEARTBEAT_INTERVAL`], because a heartbeat and its ack already prove liveness; with thousands of
@@ -236,7 +236,7 @@ pub const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(150);
 pub const FIRST_PACKETS_BURST: u64 = 1_000;
 /// First packets per second that a node accepts from one source, after the burst of `FIRST_PACKETS_BURST`.
 pub const FIRST_PACKETS_PER_SECOND: u64 = 1_000;
-/// First packets refunded to a source for each of its gateways that authenticates.
+/// Number of first packets refunded to a source's rate limit for each of its gateways that authenticates.
 pub const FIRST_PACKETS_REFUND: u64 = 16;
 /// Connection attempts that may wait to be accepted. QUIC itself refuses further ones.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
@@ -244,7 +244,8 @@ pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of unauthenticated connections per node: about one second's worth of handshakes. Each takes about 40
 /// KB, and lasts at most about twice [`HANDSHAKE_TIMEOUT`].
 pub const UNAUTHENTICATED_MAX: usize = 1024;
-/// Timer delay above which a node counts as overloaded. Gateways consider a node dead at five times this delay.
+/// A node counts as overloaded when its timers fire later than this. Gateways consider a node dead at five times this
+/// delay.
 pub const OVERLOAD_LATENESS: Duration = Duration::from_millis(100);
 /// Duration of the probe timer that measures how late timers fire. The probe runs only while connections arrive or the
 /// node is overloaded.
@@ -276,14 +277,14 @@ pub const ATTACH_QUOTA_DELAYS_MAX: usize = 20;
 pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
 /// Maximum number of remembered addresses that refused the node's certificate.
 pub const DISTRUSTING_MAX: usize = 1024;
-/// Listen backlog of the TCP socket: many times the gateways of a store that reconnect together.
+/// Listen backlog of the TCP socket: many times the number of a store's gateways, which reconnect together.
 pub const TCP_BACKLOG: i32 = 1024;
 /// Maximum number of connections queued for the accept loop after the REST listener on the same port has handed them
 /// over. Links that proxy gateways relay have a queue of the same size.
 pub const HANDED_OVER_MAX: usize = 64;
 /// Pause after accepting a TCP connection has failed.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Attempts to get a system-chosen UDP port whose number is also free for TCP.
+/// Maximum number of attempts to get an OS-assigned UDP port whose number is also free for TCP.
 pub const PORT_TRIES: usize = 16;
 /// Default limit on gateway connections per node; a node with more memory uses a higher limit. Each connection takes
 /// about 70 KB.
@@ -306,12 +307,12 @@ pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
 pub const DELTA_BYTES_MAX: usize = 256 * 1024;
 /// Period after sending a frame of deltas during which new deltas are delayed for batching; see `DELTAS_LINGER`.
 pub const DELTAS_BUSY: Duration = Duration::from_millis(10);
-/// How long deltas that closely follow a frame wait for further deltas. A lone change is sent at once, and a burst is
-/// batched.
+/// During a burst, how long deltas are delayed so that further deltas can join their frame. An isolated change is sent
+/// at once.
 pub const DELTAS_LINGER: Duration = Duration::from_millis(2);
 /// Interval at which a session records in its twins which desired versions were delivered. A version that the device
-/// reports as applied within one to two intervals needs no such record. Most devices apply a change at once, which
-/// saves a commit each.
+/// reports as applied within one to two intervals needs no such record. Most devices apply a change at once, so the
+/// delay usually saves one commit per change.
 pub const DELIVERED_INTERVAL: Duration = Duration::from_millis(500);
 /// Approximate maximum number of bytes of frames that are coalesced into one write.
 pub const WRITE_BYTES: usize = 32 * 1024;

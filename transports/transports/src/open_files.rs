@@ -30,7 +30,7 @@ pub fn may_keep<T>(_: &T) -> bool {
 }
 
 fn leaves_enough(number: u64, limit: u64) -> bool {
-    // With a small limit, reserve only half of it.
+    // If the limit of open files is small, reserve only half of the descriptors.
     number < limit - OPEN_FILES_RESERVED.min(limit / 2)
 }
 

@@ -62,9 +62,10 @@ codes! {
     FrameTooLong = 0x104, "frame-too-long", LATER;
     /// The handshake took too long.
     HandshakeTimeout = 0x105, "handshake-timeout", SOON;
-    /// Another frame arrived before the handshake was complete.
+    /// The gateway sent an unexpected frame, or opened another stream, before the handshake was complete.
     NotAuthenticated = 0x106, "not-authenticated", LATER;
-    /// The boot number is not greater than the committed boot number, so the outbox needs a new id.
+    /// The boot number in the hello is not greater than the outbox's committed boot number, so the gateway must give
+    /// its outbox a new id.
     StaleBoot = 0x107, "stale-boot", None;
     /// A newer session of the same gateway took over.
     Replaced = 0x108, "replaced", LATER;

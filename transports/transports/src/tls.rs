@@ -70,7 +70,8 @@ pub struct NodeCertificates {
     server_name: String,
     extra_names: Vec<String>,
     ca_pem: RwLock<String>,
-    /// SHA-256 over the key and certificate of the CA that issued the certificate that gateways see.
+    /// SHA-256 over the key and certificate of the issuing CA. Identifies the CA that signed the certificate presented
+    /// to gateways.
     issued_by: RwLock<Vec<u8>>,
     quic: Arc<SwappableCertificate>,
     rest: Option<(CertificateFiles, Arc<SwappableCertificate>)>,
@@ -127,8 +128,8 @@ impl NodeCertificates {
     /// Serves the certificate in these files to REST clients and MQTT devices.
     pub fn with_rest_files(self, files: CertificateFiles) -> Result<Self, TlsError> {
         let loaded = files.load(&provider())?;
-        // Invalid dates only cause a warning: gateways do not see this certificate, and must not lose their node
-        // because of it.
+        // An expired or not yet valid certificate only causes a warning: gateways do not see this certificate, so it
+        // must not prevent the node from serving them.
         if let Err(TlsError::Pair { path, message }) = files.check_dates(&loaded, UnixTime::now()) {
             tracing::warn!("{} {message}: REST clients and MQTT devices will refuse this node", path.display());
         }
@@ -143,8 +144,8 @@ impl NodeCertificates {
             return Err(TlsError::CaMissing { path: pem_path });
         }
 
-        // Load the REST certificate before the CA. Opening a changed CA records it in the directory at once, so a bad
-        // REST certificate must fail the reload before that.
+        // Load the REST certificate before the CA. Opening a changed CA immediately records it as the directory's own
+        // CA, so a bad REST certificate must fail the reload first.
         let load = |files: &CertificateFiles| {
             let loaded = files.load(&provider())?;
             files.check_dates(&loaded, UnixTime::now()).map(|()| loaded)

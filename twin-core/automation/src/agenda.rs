@@ -29,13 +29,13 @@ record! {
         pub(crate) rules: Vec<RuleState>,
         /// Open alarms and the latest cleared ones, in the order of their last opening or clearing.
         pub(crate) alarms: Vec<Alarm>,
-        /// The point (minimum and maximum) of the current time step of each series, with the series' number.
+        /// For each series: its number, and the point (minimum and maximum) of its current time step.
         pub(crate) steps: Vec<(u64, Point)>,
         /// An upper bound on when the device was last heard from. Kept while a rule watches for silence.
         pub(crate) heard_until: Option<SiteTime>,
         /// While a backlog of reports is arriving, the time at which the backlog counts as finished.
         pub(crate) backlog_until: Option<SiteTime>,
-        /// For each start of a box (`EditId::run`), the latest edit processed, for deduplication. Oldest first.
+        /// For deduplication: the latest edit processed since each start of a box (`EditId::run`). Oldest first.
         pub(crate) edit_marks: Vec<EditMark> = Vec::new(),
         /// The active store rules, as reported by their box. Earlier releases read only this list, and not the states
         /// in `rules`.
@@ -58,8 +58,8 @@ record! {
         /// The cluster's monitoring state for a device that reports without a gateway. Set while the cluster expects to
         /// hear from the device.
         pub(crate) watch: Option<Box<DeviceWatch>> = None,
-        /// The open alarms that redated readings (those with an unusable timestamp, replaced by the arrival time) would
-        /// clear: each alarm's number, and the time of the first such reading.
+        /// The open alarms that redated readings would clear: each alarm's number, and the time of the first such
+        /// reading. A reading is redated if its unusable timestamp is replaced by its arrival time.
         pub(crate) recoveries: Vec<(u64, WallTime)> = Vec::new(),
     }
 }
@@ -75,7 +75,7 @@ record! {
         pub(crate) measured_at: WallTime,
         /// When this state is discarded, unless an alarm is pending in `waiting`.
         pub(crate) kept_until: SiteTime,
-        /// No alarm opens before this time.
+        /// The rule raises no further alarm for late readings before this time.
         pub(crate) quiet_until: SiteTime,
         /// The rule activations whose alarm is deferred until `quiet_until`: the times of the first and the last
         /// activation, and their count.
@@ -101,7 +101,7 @@ record! {
 }
 
 record! {
-    /// The totals of a twin's stored call responses that expire at the same time.
+    /// The count and total size of a twin's stored call responses that expire at the same time.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct KeptCallsStep {
         pub(crate) until: SiteTime,
@@ -196,7 +196,7 @@ pub(crate) struct RuleState {
     /// The timer that reopens the alarm after an operator has cleared it while the rule is still active.
     pub(crate) rearm: Option<RulePhase>,
     /// The desired properties that the rule has written and still holds. `None` if the rule has not written since it
-    /// last ended.
+    /// last became inactive.
     pub(crate) held: Option<Vec<HeldProperty>>,
     /// Whether the active rule's write was refused. For a store rule, this means that the property was not editable.
     pub(crate) has_failed: bool,
@@ -273,8 +273,8 @@ record! {
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct HeldProperty {
         pub(crate) path: Path,
-        /// The property's version after the write, or `None` if the rule or a put removed the property. A different
-        /// version means that another writer has changed it.
+        /// The property's version after the write, or `None` if the property was removed by the rule or by a write that
+        /// replaced all of `desired`. If the current version differs, another writer has changed the property.
         pub(crate) version: Option<Version>,
         /// The value to write when the rule ends. It is stored here because it is needed even if the rule is removed.
         /// Wrapped in a tuple, so that null and `None` serialise differently.
@@ -324,7 +324,8 @@ impl Agenda {
         step_of(&self.steps, series)
     }
 
-    /// Converts the agenda for a restored cluster, in which the versions of `desired` are raised.
+    /// Converts the agenda for a restored cluster: raises its stored versions of `desired`, as the restore does in the
+    /// twin, and marks all series as unconfirmed.
     pub fn restored(mut self, raise: CounterRaise) -> Self {
         withdraw_confirmation(&self.steps, &mut self.unconfirmed);
         for held in self.rules.iter_mut().flat_map(|rule| rule.held.iter_mut().flatten()) {

@@ -108,8 +108,8 @@ impl Stamp {
 }
 
 record! {
-    /// The additional receivers of a lapse's alarm, beyond the policies and sinks that select the alarm directly.
-    /// Receivers are identified by definition number.
+    /// The additional receivers of the alarm about a coverage lapse, beyond the policies and sinks that select the
+    /// alarm directly. Receivers are identified by definition number.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Audience {
         /// The policies that would handle the alarms of the unwatched twins.
@@ -162,7 +162,7 @@ record! {
         pub is_cut: bool,
         /// Number of times that the alarm was raised.
         pub count: u64,
-        /// The acknowledgement.
+        /// When and by whom the alarm was acknowledged, if it was.
         pub acknowledged: Option<Stamp>,
         /// When and by whom the alarm was cleared. `None` while it is open.
         pub cleared: Option<Stamp>,

@@ -1,8 +1,9 @@
-//! A block: 288 consecutive steps of one series of one twin, in about two bytes per step.
+//! A block stores 288 consecutive time steps of one series of one twin, in about two bytes per step.
 //!
-//! Values are stored as scaled integers in MessagePack, because readings have few decimals, which XOR compression of
-//! floats does not exploit. Points stored before `keep` was set stay in their own row and are merged when the series is
-//! read, so no migration is needed. Blocks hold no summaries, so a query with a coarser step also decodes every point.
+//! Values are stored as scaled integers in MessagePack, because readings have few decimals, and XOR compression of
+//! floats does not exploit that. Points stored before the series' `keep` was set stay in their own row and are merged
+//! when the series is read, so no migration is needed. Blocks hold no summaries, so a query with a coarser step also
+//! decodes every point.
 
 use twin_core::numbers::Incarnation;
 use twin_core::record;
@@ -48,7 +49,7 @@ record! {
     /// byte.
     #[derive(Clone, Debug, PartialEq)]
     pub struct SeriesBlock {
-        /// The incarnation of the twin that wrote last. Only release 0.2.0 reads it.
+        /// The incarnation of the twin that last wrote the block. Only release 0.2.0 reads this field.
         pub incarnation: Incarnation,
         /// The site's time of the last change, in minutes.
         written_min: u64,
@@ -58,7 +59,7 @@ record! {
         first: u16,
         /// Each minimum's difference from the previous minimum; `None` for a gap.
         minima: Vec<Option<i64>>,
-        /// Each maximum's difference from its minimum, with no entries for gaps. Empty if all are zero.
+        /// Each maximum's difference from its minimum, with no entries for gaps. Empty if all differences are zero.
         spans: Vec<i64>,
         /// The steps whose time is an estimate.
         approximate: Vec<u16>,
@@ -154,7 +155,7 @@ impl SeriesBlock {
         now.since(SiteTime(self.written_min.saturating_mul(MINUTE_MS))) > keep_ms
     }
 
-    /// Converts the block for a restored cluster, in which incarnations are raised.
+    /// Converts the block for a restored cluster: raises its incarnation number, as the restore does in the twins.
     pub fn restored(self, raise: CounterRaise) -> Self {
         Self { incarnation: raise.incarnation(self.incarnation), ..self }
     }

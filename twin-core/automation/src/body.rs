@@ -1,4 +1,4 @@
-//! Reads the members of a JSON body. Every error has a pointer to the member.
+//! Reads the members of a JSON body. Every error includes a JSON pointer to the invalid member.
 
 use std::ops::RangeInclusive;
 
@@ -59,7 +59,8 @@ impl<'a> Body<'a> {
         self.members.get(name)
     }
 
-    /// Converts a member if it is present. `expected` describes what `convert` accepts.
+    /// Converts the member `name` with `convert`, if the member is present. `expected` describes the valid values for
+    /// the error message.
     pub fn read<T>(
         &self,
         name: &str,

@@ -27,7 +27,7 @@ use crate::fields::{TwinFields, dotted, section_name};
 use crate::limits::{TWIN_SERIES_MAX, UNHEARD_MS_MAX};
 use crate::turn::is_mapped;
 
-/// The causes for which a pair may be unwatched, in the order in which they are checked.
+/// The reasons why a coverage pair may be unwatched, in the order in which they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LapseCause {
     /// The device has never been heard from, or has never reported a required value.
@@ -52,7 +52,7 @@ pub enum LapseCause {
     Unguarded,
     /// The value is beyond a binding limit, and no rule reports that.
     Outside,
-    /// A series does not record the value.
+    /// A series selects the twin, but cannot record the value.
     Unrecorded,
 }
 
@@ -101,7 +101,7 @@ pub struct Lapse {
     pub cause: LapseCause,
     /// A human-readable explanation.
     pub reason: String,
-    /// The delay before the lapse's alarm, if it differs from the default of the cause.
+    /// The delay before the lapse opens an alarm, if it differs from the default delay for its cause.
     pub delay_ms: Option<u64>,
 }
 
@@ -147,7 +147,7 @@ impl CoveragePair {
         side(self).is_some() && side(self) == side(other) && self.values == other.values
     }
 
-    /// The kind's name in the API.
+    /// The API name of the pair's kind: binding limit, rule or series.
     pub const fn kind(&self) -> &'static str {
         match (&self.limit, self.severity) {
             (Some(_), _) => "limit",
@@ -160,7 +160,7 @@ impl CoveragePair {
 /// The state of the link over which a device's reports arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeviceLink {
-    /// The device is connected, or needs no lasting connection.
+    /// The device is connected, or needs no persistent connection.
     Served,
     /// The device's gateway or its own connection is down.
     Offline,
@@ -183,7 +183,7 @@ pub struct AuditClock {
 
 /// The facts about a twin that are not in its fields. Each fact is fetched only when needed.
 pub trait CoverageFacts {
-    /// The declared availability.
+    /// The availability that was declared for the device.
     fn availability(&self) -> &DeviceAvailability;
     /// The milliseconds since the device was last heard from; `None` if it never was.
     fn unheard_ms(&self) -> Option<u64>;
@@ -414,8 +414,8 @@ impl Subject<'_> {
         Some(LapseCause::Unrouted.because(self.facts.route_fault(rule.name.as_str(), severity)?))
     }
 
-    /// The `untagged` pairs: the rules in `others` that would check a value if the twin had its template's tags. Values
-    /// that a pair in `judged` covers are skipped.
+    /// Returns the `untagged` pairs: the rules in `others` that would check a value if the twin had its template's
+    /// tags. Skips values that are already covered by a pair in `judged`.
     fn untagged_pairs(&self, others: Vec<&Rule>, judged: &[CoveragePair]) -> Vec<CoveragePair> {
         let mut retagged = None;
         let pair = |rule: &Rule| {
@@ -469,7 +469,8 @@ impl Subject<'_> {
     }
 }
 
-/// The reported values in a rule's `when` for which `counts` is true, or the root for a rule about silence.
+/// Returns the reported paths in a rule's `when` that satisfy the predicate `counts`. For a rule about silence, returns
+/// the root path.
 fn values_of(rule: &Rule, mut counts: impl FnMut(&Path) -> bool) -> Vec<Path> {
     let Trigger::Condition { when, .. } = &rule.trigger else { return vec![Path::root()] };
     when.paths()

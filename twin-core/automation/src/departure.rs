@@ -29,8 +29,8 @@ use crate::time::SiteTime;
 pub type Predecessor = (TwinId, Option<u64>);
 
 record! {
-    /// A twin as it was until a deletion, a move, a replacement or a retag. Release 0.2.0 wrote only the first three
-    /// fields, and only for deletions.
+    /// A snapshot of a twin just before a deletion, a move, a replacement or a change of tags. Release 0.2.0 wrote only
+    /// the first three fields, and only for deletions.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Departure {
         /// The time of the departure.
@@ -51,14 +51,15 @@ record! {
         pub series: Vec<u64> = Vec::new(),
         /// When the tags were last written. `None` if the twin did not exist yet, or the time is unknown.
         pub tagged_at: Option<WallTime> = None,
-        /// For each series, the point for the first part of the step during which the twin left its place. The series'
-        /// block holds the point for the rest of that step.
+        /// For each series, the point that covers the twin's last step up to the moment at which the twin left its
+        /// place. The series' block holds the point for the rest of that step.
         last_steps: Vec<(u64, Point)> = Vec::new(),
         /// The tags and the desired properties, if a series or a rule read the twin.
         sections: Option<(Value, Value)> = None,
         /// The state of each alarm rule, as evaluated over late readings.
         spells: Vec<Spell> = Vec::new(),
-        /// The latest values that alarm rules read, since a report may carry only some of them.
+        /// The latest reported values that the alarm rules read. They are kept because a late report may contain only
+        /// some of these values.
         values: Vec<Op> = Vec::new(),
     }
 }
@@ -97,7 +98,7 @@ fn values_of(twin: &Twin, definitions: &Definitions) -> Vec<Op> {
 pub struct FormerReading {
     /// The time of measurement.
     pub at: WallTime,
-    /// The values.
+    /// The reported values.
     pub report: PackedReport,
     /// The rules that already evaluate the report on the current twin, and so are skipped for the former tenure.
     pub judged_by: Vec<DefinitionName>,
@@ -197,7 +198,8 @@ impl Departure {
         self.leaves_place() && self.at.get().div_euclid(1000 * step_s) * step_s == start_s
     }
 
-    /// The earlier part of the step that the departure [splits](Self::splits), unless it has expired.
+    /// The series' point for the earlier part of the step that the departure [splits](Self::splits); `None` if the
+    /// departure is older than `kept_from`.
     pub fn last_step(&self, series: u64, kept_from: WallTime) -> Option<Point> {
         self.last_steps.iter().find(|(number, _)| *number == series && self.at >= kept_from).map(|(_, point)| *point)
     }

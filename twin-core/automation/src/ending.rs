@@ -24,7 +24,7 @@ pub enum Ending {
     Superseded,
     /// The alarm was reported after the fact, and its cause is not tracked.
     Past,
-    /// The alarm's own cause is gone, but its value is beyond a binding limit.
+    /// The alarm's own cause is gone, but the value is still beyond a binding limit.
     Outside,
 }
 

@@ -287,7 +287,7 @@ impl Selector {
         Condition::parse(body, "where", &[SectionKind::Tags]).map(Self)
     }
 
-    /// Parses the `off` of a closure.
+    /// Parses the condition in the member `off` of a site's closure.
     pub fn of_closure(off: &str) -> Result<Self, Refusal> {
         if off == Closure::ALL {
             return Ok(Self(None));

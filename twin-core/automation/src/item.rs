@@ -59,7 +59,7 @@ pub enum ItemContent {
     Event {
         /// The event's name.
         name: String,
-        /// The payload as JSON text; `None`: it was too large.
+        /// The payload as JSON text; `None` if the payload was too large.
         payload: Option<String>,
     },
     /// A reminder has fired.
@@ -75,12 +75,12 @@ pub enum ItemContent {
     /// Reported values, by the names of their properties.
     #[serde(rename = "r")]
     Reading(Vec<(String, Value)>),
-    /// Items of the site were dropped.
+    /// Marks that items were dropped from the site's queue.
     #[serde(rename = "g")]
     Gap {
         /// The number of items dropped since the last `Gap` item that the receiver accepted.
         dropped: u64,
-        /// Items dropped from the site's queue so far.
+        /// The total number of items dropped from the site's queue so far.
         total: u64,
     },
     /// The sample that an operator sends to test a sink.

@@ -18,11 +18,11 @@ pub const RULES_MAX: usize = 64;
 pub const FILTERS_MAX: usize = 32;
 /// Maximum number of series.
 pub const SERIES_MAX: usize = 16;
-/// Maximum number of sinks. A turn writes an item for each of them.
+/// Maximum number of sinks. A turn may write an item for each sink.
 pub const SINKS_MAX: usize = 8;
 /// Maximum size of one definition.
 pub const DEFINITION_BYTES_MAX: usize = 32 * 1024;
-/// Largest total size of all definitions, which share one row.
+/// Maximum total size of all definitions, which are stored together in one row.
 pub const DEFINITIONS_BYTES_MAX: usize = 256 * 1024;
 /// Longest duration in a rule or reminder: ten years.
 pub const DURATION_MS_MAX: u64 = 3660 * DAY_MS;
@@ -31,10 +31,10 @@ pub const DURATION_MS_MAX: u64 = 3660 * DAY_MS;
 pub const RULE_PROPERTIES_MAX: usize = 8;
 /// Maximum combined size of a rule's `desired` and `otherwise`, counting each property's full path.
 pub const RULE_PATCHES_BYTES_MAX: usize = 512;
-/// Shortest `silentFor`: failovers and reconnections take seconds.
+/// Minimum `silentFor`. Failovers and reconnections take seconds, and must not count as silence.
 pub const SILENCE_MS_MIN: u64 = 10 * SECOND_MS;
-/// The last-heard time is stored once per `silentFor` divided by this number, so an alarm is late by up to that
-/// interval.
+/// A device's last-heard time is stored at intervals of `silentFor` divided by this number, so a silence alarm can be
+/// late by up to that interval.
 pub const SILENCE_PRECISION_DIVISOR: u64 = 10;
 /// Time that a gateway must be connected before its devices count as silent, unless `silentFor` is shorter. The gateway
 /// may be sending a backlog.
@@ -42,7 +42,7 @@ pub const GATEWAY_SETTLE_MS: u64 = 5 * MINUTE_MS;
 /// Time that a gateway must be offline before its site gets an alarm, unless `silentFor` is shorter.
 pub const GATEWAY_OFFLINE_MS: u64 = MINUTE_MS;
 /// Time that a gateway, or a device that declares its availability, must be offline before an alarm opens without any
-/// rule. A restart takes less time.
+/// rule. Longer than a restart takes.
 pub const OFFLINE_ALARM_MS: u64 = 5 * MINUTE_MS;
 /// Number of transitions of a rule, per twin and [`FLAPPING_WINDOW_MS`], after which the rule counts as flapping and
 /// stays active. Bounds feedback loops through the device.
@@ -64,19 +64,19 @@ pub const REMINDERS_MAX: usize = 256;
 pub const TURN_REMINDERS_MAX: usize = 16;
 /// Maximum total size of the payloads of a twin's reminders.
 pub const REMINDER_PAYLOADS_BYTES_MAX: usize = TURN_REMINDERS_MAX * REMINDER_PAYLOAD_BYTES_MAX;
-/// Shortest period of a reminder. Each firing is a commit.
+/// Minimum period of a reminder, since each firing costs a commit.
 pub const REMINDER_PERIOD_MS_MIN: u64 = 10 * SECOND_MS;
 /// Largest payload of a reminder.
 pub const REMINDER_PAYLOAD_BYTES_MAX: usize = 512;
 
-/// Maximum number of open alarms that a device itself has raised. A further alarm clears the oldest.
+/// Maximum number of open alarms that a device itself has raised. Raising one more clears the device's oldest alarm.
 pub const DEVICE_ALARMS_MAX: usize = 16;
-/// Maximum number of cleared alarms that a twin or a site keeps. The full record belongs in a sink.
+/// Maximum number of cleared alarms that a twin or a site keeps. A complete alarm history requires a sink.
 pub const CLEARED_ALARMS_MAX: usize = 8;
 /// Maximum size of the details stored in an alarm's rows. Sinks and observers get a device's whole payload.
 pub const ALARM_DETAILS_BYTES_MAX: usize = 256;
 
-/// Maximum number of series per twin. Only the first ones by name are recorded.
+/// Maximum number of series per twin. If more series select a twin, only the first series in name order are recorded.
 pub const TWIN_SERIES_MAX: usize = 4;
 /// Number of points that a series without `keep` retains, and that a read without a range returns: a day at the default
 /// step.
@@ -96,13 +96,14 @@ pub const SERIES_STEPS_MS: std::ops::RangeInclusive<u64> = 10 * SECOND_MS..=DAY_
 
 /// Maximum number of properties in a sink's `readings`.
 pub const READINGS_MAX: usize = 16;
-/// Longest name or text value of a reading. A longer value is left out.
+/// Maximum length of a property's name or text value in a sink's reading. A longer name is refused, and a longer value
+/// is omitted.
 pub const READING_BYTES_MAX: usize = 200;
 /// Earliest time that a device may give a reading: the beginning of 2001. A clock that was never set starts in 1970,
 /// 1980 or 2000.
 pub const READING_TIME_MIN: WallTime = WallTime::new(978_307_200_000);
-/// Furthest that a reading's time may lie in the future. Allows for drift, but not for local time that claims to be
-/// UTC.
+/// Furthest that a reading's time may lie in the future. Allows for clock drift, but not for a local time that is
+/// mislabelled as UTC.
 pub const READING_AHEAD_MAX: Duration = Duration::from_secs(10 * 60);
 /// Longest topic template of an MQTT sink.
 pub const TOPIC_BYTES_MAX: usize = 256;
@@ -121,8 +122,8 @@ pub const QUEUED_EDITS_MAX: usize = 64;
 pub const TIMER_SAVE_MS: u64 = MINUTE_MS;
 /// Maximum duration of a box's long poll for changed definitions. A gateway's requests time out after ten seconds.
 pub const WATCH_MS: u64 = 8 * SECOND_MS;
-/// Length of a twin's edit queue on a box at which edits by people are refused. The remaining room is reserved for
-/// rules.
+/// Length of a twin's edit queue on a box at which people's edits are refused. The rest of the queue is reserved for
+/// rules' edits.
 pub const PEOPLES_EDITS_MAX: usize = 48;
 /// Maximum number of behaviour turns that a box queues for a twin, counting only turns that produce an alarm, an event
 /// or messages. Such turns cannot be merged, and must leave room for changes of `desired`.
@@ -133,13 +134,13 @@ pub const CODE_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// Number of settled edits that a box keeps per twin, with their idempotency keys. A twin in the cluster keeps the same
 /// number of keys.
 pub const SETTLED_EDITS_KEPT: usize = 8;
-/// Maximum number of a device's answers to one revision that a box holds back: enough for a rejection of each property
-/// of two edits, and an acknowledgement.
+/// Maximum number of a device's answers to one revision that a box holds back while it has pending edits: enough to
+/// reject each property of two edits, plus one acknowledgement.
 pub const HELD_ANSWERS_MAX: usize = 2 * EDIT_PROPERTIES_MAX + 1;
 /// Maximum number of edits in one request from a box, so that they fit into a gateway's feature request.
 pub const REQUEST_EDITS_MAX: usize = 32;
-/// Maximum number of twins in one sync. With the maximum number of definitions, their assignments take a quarter of a
-/// frame.
+/// Maximum number of twins in one sync. Even with the maximum number of definitions, these twins' assignments fill only
+/// a quarter of a frame.
 pub const SYNC_TWINS_MAX: usize = 256;
 /// Maximum number of edit marks per twin. A mark records the latest edit from one run of a box. A store has about ten
 /// boxes, and a twin is edited by one or two.
@@ -150,9 +151,10 @@ pub const GATEWAY_EDIT_MARKS_MAX: usize = 2;
 pub const OVERRULING_CHARS_MAX: usize = 200;
 /// Maximum size of a cluster-side value that is copied into the record of an edit.
 pub const RECORDED_VALUE_BYTES_MAX: usize = 256;
-/// Maximum number of editable properties of a site, and of its guards. Each edit carries the values of all guards.
+/// Maximum number of editable properties in a site's edit policy, and also of its guard properties. Each edit carries
+/// the values of all guards.
 pub const POLICY_PATHS_MAX: usize = 16;
-/// Longest pointer to an editable property or a guard.
+/// Maximum length of the JSON pointer of an editable property or a guard.
 pub const POLICY_POINTER_BYTES_MAX: usize = 128;
 /// The allowed range of the time for which an offline box honours tokens. A revoked token works in an offline store for
 /// that long.
@@ -165,11 +167,13 @@ pub const TERMS_SAVE_MS: u64 = 10 * MINUTE_MS;
 pub const BEHAVIOURS_MAX: usize = 16;
 /// Largest output of a behaviour's turn.
 pub const OUTPUT_BYTES_MAX: usize = 32 * 1024;
-/// Largest state of a twin's behaviour: room for the ids of a thousand devices. Each turn rewrites it.
+/// Maximum size of the behaviour state of one twin: enough for the ids of a thousand devices. Each turn rewrites the
+/// whole state.
 pub const STATE_BYTES_MAX: usize = 16 * 1024;
 /// Maximum length of the behaviour error that a twin stores.
 pub const ERROR_BYTES_MAX: usize = 640;
-/// Maximum number of open alarms of a twin's behaviour. They are cleared in one turn when the behaviour is removed.
+/// Maximum number of open alarms of a twin's behaviour. All these alarms are cleared in one turn when the behaviour is
+/// removed.
 pub const BEHAVIOUR_ALARMS_MAX: usize = 8;
 /// Shortest delay of a reminder that a behaviour sets, so that a twin cannot keep a runner busy by itself.
 pub const BEHAVIOUR_REMINDER_MS_MIN: u64 = SECOND_MS;
@@ -181,19 +185,20 @@ pub const DESIRED_WRITES_WINDOW_MS: u64 = MINUTE_MS;
 
 /// Maximum number of messages that one turn sends.
 pub const TURN_MESSAGES_MAX: usize = 16;
-/// Longest chain of messages. Ends loops between twins.
+/// Maximum length of a chain in which each message causes the next. Breaks message loops between twins.
 pub const MESSAGE_HOPS_MAX: u8 = 8;
 /// Maximum number of messages that descend from one cause. Stops message storms, which grow too fast for the hop limit
 /// alone.
 pub const MESSAGE_DESCENDANTS_MAX: u16 = 256;
 /// Largest payload of a mailbox item. A larger message is refused; a larger event or change is marked as cut.
 pub const MAIL_PAYLOAD_BYTES_MAX: usize = 16 * 1024;
-/// Size of a site's mailbox, and of its queue of messages to other sites, at which sending turns are postponed.
+/// Size of a site's mailbox, or of its queue of messages to other sites, at which turns that send messages are
+/// postponed.
 pub const MAILBOX_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Mailbox size at which events, reminders and external messages must wait. The remaining space is reserved for the
 /// messages that their turns send.
 pub const MAILBOX_REFUSE_BYTES: u64 = MAILBOX_BYTES_MAX / 4 * 3;
-/// Mailbox size at which a twin's changes are merged into one later turn.
+/// Mailbox size at which a twin's changes are no longer queued individually, but merged into one later turn.
 pub const MAILBOX_MERGE_BYTES: u64 = MAILBOX_BYTES_MAX / 2;
 /// Pause before a cause that found no room in the mailbox is retried.
 pub const MAIL_RETRY_MS: u64 = SECOND_MS;
@@ -221,27 +226,27 @@ pub const INVOCATION_TIMEOUTS_MS: std::ops::RangeInclusive<u64> = SECOND_MS..=5 
 /// Grace period after an invocation's timeout, after which its outcome counts as lost, as happens in a failover.
 pub const INVOCATION_GRACE_MS: u64 = 5 * SECOND_MS;
 
-/// Maximum number of roles. Patterns let one role serve all stores.
+/// Maximum number of roles. Few roles are needed, since a role with patterns can serve all stores.
 pub const ROLES_MAX: usize = 128;
 
-/// Maximum number of notification policies. Each is checked for each open alarm.
+/// Maximum number of notification policies. Every policy is checked for each open alarm.
 pub const POLICIES_MAX: usize = 32;
 
 /// Maximum number of periods in a rule's `during`: two for each day of the week, and a few to spare.
 pub const PERIODS_MAX: usize = 16;
 
-/// Interval at which a rule that waits for its period is woken. Time zones change their offset only at multiples of
-/// this interval, and the wall clock may also be adjusted.
+/// Interval at which a rule that waits for a period of its `during` schedule is re-evaluated, since the UTC offset may
+/// change or the wall clock may be adjusted. Offsets change only at multiples of this interval.
 pub const SCHEDULE_CHECK_S: i64 = 15 * 60;
 
-/// Longest note of an alarm.
+/// Maximum length of a note on an alarm.
 pub const NOTE_CHARS_MAX: usize = 500;
 
-/// Longest title that the record keeps of a deleted twin.
+/// Maximum length of a deleted twin's title in the site's record.
 pub const TITLE_BYTES_MAX: usize = 200;
 
-/// Time after its acknowledgement at which a critical alarm that is still open escalates again, and can be acknowledged
-/// again.
+/// Time after which the acknowledgement of a critical alarm expires. If the alarm is still open, it then escalates
+/// again, and can be acknowledged again.
 pub const ACKNOWLEDGEMENT_MS: u64 = 4 * 60 * MINUTE_MS;
 /// Time after which an acknowledgement through an e-mail link expires, at any severity. A mail scanner may have
 /// followed the link.
@@ -250,8 +255,8 @@ pub const LINK_ACKNOWLEDGEMENT_MS: u64 = 60 * MINUTE_MS;
 /// Stored size of an alarm or an item, including its key but not its details or payload.
 const RECORD_BYTES: usize = 600;
 const ALARM_BYTES: usize = RECORD_BYTES + ALARM_DETAILS_BYTES_MAX;
-/// Number of rows that a cleared alarm writes: one for each sink, and one each for the alarm list, the record and
-/// notification.
+/// Number of rows written when an alarm is cleared: one for each sink, and one each for the alarm list, the site's
+/// record and notifications.
 const ALARM_ROWS: usize = SINKS_MAX + 3;
 const TWIN_ALARMS: usize = RULES_MAX + DEVICE_ALARMS_MAX + BEHAVIOUR_ALARMS_MAX + 4;
 const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 200)
@@ -268,15 +273,16 @@ const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 
 const EVENT_ITEMS_BYTES: usize = SINKS_MAX * (RECORD_BYTES + ITEM_PAYLOAD_BYTES_MAX);
 const ENTRY_BYTES: usize = 1024 * 1024;
 
-// A proposal larger than the maximum entry size would break the chain. These assertions cover the three largest kinds
-// of turn.
+// A proposal larger than the maximum log entry size would break the commit chain. These assertions cover the three
+// largest kinds of turn.
 const _: () = {
     let head_and_hot = 150 * 1024;
     let other_rows = 130 * 1024;
-    // A large event: committed alone, and its rules are deferred.
+    // Case 1: a large event. Its turn is committed alone, and rule evaluation is deferred.
     let items_without_payload = (SINKS_MAX + 1) * RECORD_BYTES;
     assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + items_without_payload < ENTRY_BYTES);
-    // Any other turn, at the end of a full batch. Reminders and a device's alarm take fewer bytes than `event`.
+    // Case 2: an ordinary turn, at the end of a full batch. Reminders and a device's alarm take fewer bytes than
+    // `event`.
     let transitions = (TURN_TRANSITIONS_MAX + BEHAVIOUR_ALARMS_MAX + 7) * ALARM_ROWS * ALARM_BYTES;
     let event = 176 * 1024;
     // Only a small payload is copied into items and mail.
@@ -288,14 +294,14 @@ const _: () = {
     assert!(2 * (SINKS_MAX + 1) * (RECORD_BYTES + ALARM_PAYLOAD_BYTES_MAX) < event);
     assert!(TURN_REMINDERS_MAX * (SINKS_MAX + 2) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
     assert!(TURNS_BYTES_MAX + head_and_hot + other_rows + AGENDA_BYTES + transitions + event < ENTRY_BYTES);
-    // A deletion: committed alone, and clears all alarms.
+    // Case 3: a twin's deletion. Its turn is committed alone, and clears all the twin's alarms.
     assert!(TWIN_ALARMS * ALARM_ROWS * ALARM_BYTES < ENTRY_BYTES);
 };
 
 /// Maximum number of templates: one for each kind of device, and a few for regions.
 pub const TEMPLATES_MAX: usize = 64;
-/// Maximum number of devices that one template can admit in a site. This exceeds the number that one gateway serves.
-/// The devices are counted by a scan.
+/// Maximum number of devices that one template can admit in a site. Higher than the number of devices that one gateway
+/// serves, but bounded because counting the admitted devices takes a scan.
 pub const ADMITTED_MAX: i64 = 20_000;
 /// Maximum length of a template's titles, units and labels, which appear in the console's tiles.
 pub const TITLE_CHARS_MAX: usize = 64;
@@ -319,7 +325,8 @@ pub(crate) const LATE_READING_MS: u64 = 5 * MINUTE_MS;
 /// separate phase for late readings is discarded.
 pub(crate) const HISTORY_QUIET_MS: u64 = 60 * MINUTE_MS;
 
-/// Longest time for which a late reading is assumed to have held: two intervals of an hourly logger.
+/// Longest time for which the value of a late reading is assumed to have stayed unchanged: two intervals of an hourly
+/// logger.
 pub(crate) const HISTORY_GAP_MS: u64 = 120 * MINUTE_MS;
 
 /// Maximum number of reports that a box uploads in one request for a twin that has left its site. The reports are
@@ -329,7 +336,8 @@ pub const FORMER_READINGS_MAX: usize = 64;
 /// Largest message that a template's map reads: as large as a twin's `reported`.
 pub const MESSAGE_BYTES_MAX: usize = 32 * 1024;
 
-/// Room in a turn's entry for the effects of a message's readings: 256 short readings, or fewer that go to sinks.
+/// Bytes reserved in a turn's log entry for the effects of a message's readings: enough for 256 short readings, or
+/// fewer if they also go to sinks.
 pub(crate) const MESSAGE_EFFECTS_BYTES: usize = 80 * 1024;
 
 /// Size of a row that a reading adds, apart from its values.
@@ -338,7 +346,8 @@ pub(crate) const READING_ROW_BYTES: usize = 200;
 /// Largest block of a series: 288 steps with two floats each.
 pub(crate) const BLOCK_BYTES: usize = 7 * 1024;
 
-/// Maximum size of the state of a device's messages: the times of its properties, and its unknown values.
+/// Maximum size of the state kept about a device's messages: the timestamps of its properties, and the list of
+/// properties that have no valid value.
 const WATCH_BYTES: usize = 2 * DEVICE_ENTRIES_MAX * (POINTER_BYTES_MAX + 95) + UNKNOWN_VALUES_MAX * 210 + 400;
 
 /// Period of silence after which a device counts as unwatched, if it declares no availability and has no `silentFor`
@@ -360,7 +369,8 @@ pub(crate) const PLAUSIBLE_MARGIN_CELSIUS: f64 = 25.0;
 /// Default `for` of a watch: longer than the temperature peak of a defrost cycle or a delivery of goods.
 pub(crate) const WATCH_DELAY_MS: u64 = 15 * MINUTE_MS;
 
-/// Longest `for` of a watch, or of a rule that counts as a limit's guard. It is also the delay of the lapse `outside`.
+/// Maximum `for` of a watch, and of any rule that coverage accepts as guarding a limit. Also the delay before the lapse
+/// `outside` opens an alarm.
 pub const GUARD_DELAY_MS_MAX: u64 = 120 * MINUTE_MS;
 
 /// Default `maxAge`: two intervals of an hourly sensor.
@@ -373,7 +383,8 @@ pub(crate) const MAX_AGES_MS: std::ops::RangeInclusive<u64> = SILENCE_MS_MIN..=D
 /// after an outage or a restore.
 pub(crate) const SILENT_VALUE_DELAY_MS: u64 = 75 * MINUTE_MS;
 
-/// Time for which a twin with a binding limit may be `pending`, if no device table lists it. The device may be a spare.
+/// Time for which a twin with a binding limit may have the lapse `pending` before an alarm opens, if no device table
+/// lists the twin. The device may be a spare.
 pub(crate) const UNLISTED_PENDING_MS: u64 = 14 * DAY_MS;
 
 /// Retention period of a watch's series: a year, plus a margin for the time until the inspection.

@@ -48,7 +48,7 @@ impl Conditions {
 pub(crate) struct PhaseStep {
     /// The rule has changed since its last evaluation.
     pub(crate) is_edited: bool,
-    /// Transitions count towards the flapping limit.
+    /// Whether transitions in this evaluation count towards the flapping limit.
     pub(crate) counts: bool,
     /// The time of the evaluation is an estimate.
     pub(crate) is_approximate: bool,
@@ -114,8 +114,8 @@ impl RulePhase {
         }
     }
 
-    /// Makes the transition if it is due at `now`, and returns the time when it became due. `counts`: the transition
-    /// counts towards the flapping limit.
+    /// Makes the transition if it is due at `now`, and returns the time when it became due. If `counts` is true, the
+    /// transition counts towards the flapping limit.
     pub(crate) fn advance(&mut self, conditions: Conditions, now: SiteTime, counts: bool) -> Option<SiteTime> {
         if let Some(quiet_since) = self.quiet_since {
             if now.since(quiet_since) < FLAPPING_WINDOW_MS {
@@ -152,7 +152,7 @@ impl RulePhase {
         self.since.is_some() || self.is_flapping()
     }
 
-    /// Is the `for` of an inactive rule running, and not waiting for a value?
+    /// Returns true if the rule is inactive, and its `for` timer is running and not held up by an unknown value.
     pub(crate) const fn is_starting(&self) -> bool {
         !self.is_active && self.since.is_some() && !self.is_held
     }

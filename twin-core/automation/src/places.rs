@@ -119,8 +119,8 @@ fn tenure<'a>(timelines: &'a BTreeMap<TwinId, Timeline>, (twin, index): TenureKe
     Tenure { twin, index, time: start..ends[index].at, end: &ends[index] }
 }
 
-/// The deleted twin whose place a tenure claims, with the claim's distance in time. A moved twin keeps its tag
-/// `replaces`, so claims can compete, and the nearest wins.
+/// Finds the deleted twin whose place a tenure claims, and the time between that deletion and the claim. A moved twin
+/// keeps its tag `replaces`, so claims can compete; the claim nearest in time wins.
 fn replaced_by<'a>(
     timelines: &'a BTreeMap<TwinId, Timeline>,
     (twin, index): TenureKey<'a>,

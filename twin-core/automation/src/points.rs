@@ -32,7 +32,7 @@ pub(crate) fn number(value: Scalar<'_>) -> Option<f64> {
 }
 
 impl Point {
-    /// The point of one reading; `None`: the value is not a number.
+    /// The point of one reading; `None` if the value is not a number.
     pub(crate) fn of(value: Scalar<'_>, at: WallTime, step_ms: u64, is_approximate: bool) -> Option<Self> {
         let step_s = (step_ms / 1000).cast_signed();
         let start_s = at.get().div_euclid(1000 * step_s) * step_s;
@@ -66,9 +66,9 @@ record! {
 }
 
 impl SeriesPoints {
-    /// Adds a point, or merges it into the point of its step. A full series drops its oldest point. If that is the new
-    /// point and the newest point lies after `now_s`, it drops the newest instead, so that points from a wrong wall
-    /// clock cannot displace all others.
+    /// Adds a point, or merges it into the existing point of its step. A full series drops its oldest point. However,
+    /// if the added point is the oldest and the newest point lies after `now_s`, the newest point is dropped instead,
+    /// so that points from a wrong wall clock cannot displace all others.
     pub fn add(&mut self, number: u64, point: Point, now_s: i64) {
         let at = self.series.iter().position(|(own, _)| *own == number).unwrap_or_else(|| {
             self.series.push((number, Vec::new()));

@@ -42,8 +42,8 @@ pub enum RecordEntry {
     /// A cleared alarm.
     #[serde(rename = "a")]
     Alarm(Box<Alarm>),
-    /// The notes of an alarm, oldest first. Two reserved alarm numbers hold the notes about a twin's removal from alarm
-    /// rules, and about its adjustment.
+    /// The notes of an alarm, oldest first. Two reserved alarm numbers hold notes about a twin instead: about its
+    /// removal from alarm rules, and about a change of its limit, offset or site.
     #[serde(rename = "n")]
     Notes(Vec<Note>),
     /// The end of a twin's tenure.

@@ -85,7 +85,7 @@ twin_core::requests! {
 pub enum Ingested {
     /// The message's values were applied to the twin.
     Taken,
-    /// The message matches no twin that the template feeds. Holds the reason.
+    /// The message matches no twin that receives messages through the template. Holds the reason.
     Unknown(String),
     /// The map could not read the message, or a part of it. Holds the reason.
     Unreadable(String),
@@ -120,7 +120,7 @@ pub enum TwinResponse {
     Reminder {
         /// The reminder as stored.
         view: ReminderView,
-        /// Whether the request created it.
+        /// Whether the request created the reminder.
         is_new: bool,
     },
     /// The twin's series.
@@ -202,7 +202,7 @@ pub struct ReminderView {
     pub name: DefinitionName,
     /// The time of the next firing on the node's wall clock, unless an outage delays it.
     pub due_at: WallTime,
-    /// The period; `None`: the reminder fires once.
+    /// The period; `None` if the reminder fires only once.
     pub every_ms: Option<u64>,
     /// The payload.
     pub payload: Value,

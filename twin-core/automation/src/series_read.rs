@@ -67,7 +67,7 @@ impl SeriesView {
             let block_at = |time: WallTime| layout.block_at(time.get().div_euclid(1000));
             let newest = range.to.map_or(i64::MAX, block_at).min(layout.block_at(latest_s).max(block_at(now)));
 
-            // The site's clock pauses during outages, so blocks can outlive `keep`.
+            // Scan further back than `keep`: the site's clock pauses during outages, so blocks can outlive `keep`.
             let kept =
                 if is_latest { layout.keep_ms / self.step_ms / BLOCK_STEPS as u64 + 1 } else { 2 * SERIES_BLOCKS_MAX };
             let newest = if is_latest { layout.block_at(latest_s) } else { newest };
@@ -127,7 +127,7 @@ mod tests {
         Point { start_s: step * 300, min: step as f64, max: step as f64, is_approximate: false }
     }
 
-    /// Reads a series that has each step of days 8 to 10 in blocks, and step 5 in its row.
+    /// Reads a range of a test series whose blocks hold every step of days 8 to 10, and whose row holds step 5.
     fn read(range: SeriesRange) -> Result<Vec<Point>, Refusal> {
         let mut view = SeriesView {
             name: DefinitionName::new("t").unwrap(),

@@ -1,4 +1,4 @@
-//! Exponential backoff and jitter. Callers supply the random bits, keep the previous delay, and do the waiting.
+//! Exponential backoff and jitter. The caller supplies the random bits, stores the previous delay, and sleeps.
 
 use std::time::Duration;
 
@@ -29,9 +29,9 @@ impl Backoff {
         self.min.saturating_mul(2_u32.saturating_pow(doublings)).min(self.max)
     }
 
-    /// The delay that follows `previous` with decorrelated jitter: whole milliseconds between the minimum and three
-    /// times `previous`, up to the maximum. Clients that failed together do not retry together. A `previous` of zero
-    /// counts as the minimum.
+    /// The delay that follows `previous`, with decorrelated jitter: a random number of whole milliseconds between the
+    /// minimum and three times `previous`, capped at the maximum. This keeps clients that failed together from retrying
+    /// together. A `previous` of zero counts as the minimum.
     pub fn decorrelated(self, previous: Duration, random: u64) -> Duration {
         let spread = previous.max(self.min).saturating_mul(3).saturating_sub(self.min);
         (self.min + random_below(spread, random)).min(self.max)

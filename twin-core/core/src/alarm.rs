@@ -3,7 +3,8 @@
 //! class.
 //!
 //! An alarm remains valid after the device has left the gateway that raised it. So, unlike state, alarms are accepted
-//! from every `Stay` for which the twin stores a mark, not only from the latest attachment.
+//! from every `Stay` (a gateway's period of serving the device) for which the twin stores a deduplication mark, not
+//! only from the latest attachment.
 
 use std::collections::VecDeque;
 use std::fmt;

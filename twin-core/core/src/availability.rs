@@ -21,8 +21,8 @@ pub const FEATURE_NAME: &str = "health";
 /// The reason why a directly connected device is offline after it has lost its connection.
 pub const CONNECTION_LOST: &str = "the device's connection has ended without a DISCONNECT";
 
-/// The reason stored for a device that is online although it has no connection or gateway of its own. Other online
-/// devices have an empty reason.
+/// The reason stored for a device that is online although it has no connection or gateway of its own. For all other
+/// online devices, the reason is empty.
 pub const WITHOUT_CONNECTION: &str = "the device's messages arrive without a connection of its own";
 
 /// The reason stored for a directly connected device that disconnected on purpose or was locked out. Such a device is
@@ -99,9 +99,9 @@ record! {
     pub struct DeviceAvailability {
         /// The state, or `None` if the gateway declares no state.
         pub state: Option<AvailabilityState>,
-        /// The meaning depends on `state`. Offline: why the device is unreachable. Online: empty, or
-        /// [`WITHOUT_CONNECTION`]. No state: if not empty, says that the device now reports under another id, or has
-        /// disconnected on purpose.
+        /// The meaning depends on `state`. If the device is offline, this says why it is unreachable. If it is online,
+        /// this is empty or [`WITHOUT_CONNECTION`]. Without a state, a non-empty reason means that the device now
+        /// reports under another id, or has disconnected on purpose.
         pub reason: String,
         /// The failed component that the device shares with other devices, such as `Modbus bus cold`. Empty if the
         /// fault is the device's own.

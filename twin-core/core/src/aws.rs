@@ -20,7 +20,7 @@ use crate::path::Path;
 use crate::section::{PropertyMetadata, Section};
 use crate::value::Value;
 
-/// The member of both sections that holds the named shadows, by name.
+/// The member of `desired` and of `reported` that holds the named shadows, by name.
 pub const SHADOWS: &str = "aws:shadows";
 /// The member of `desired` that holds the thing's job. The same member of `reported` holds the last job that succeeded.
 pub const JOB: &str = "aws:job";
@@ -58,7 +58,7 @@ pub(crate) fn shadow_change<S: PropertyMetadata>(section: &Section<S>, mut chang
     change
 }
 
-/// Rewrites a patch of [`SHADOWS`] so that it removes the objects that it would leave empty.
+/// Rewrites a patch of [`SHADOWS`], so that any object that the patch would leave empty is removed instead.
 fn remove_emptied(mut shadows: Value, patch: &mut Value) {
     merge_patch(&mut shadows, patch.clone());
     let (Value::Object(shadows), Value::Object(patches)) = (&mut shadows, &mut *patch) else { return };

@@ -33,7 +33,7 @@ pub struct SectionChange {
     pub kind: ChangeKind,
 }
 
-/// How REST changes a section or a part of it.
+/// The kind of change that a REST request makes to a section, or to a part of a section.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChangeKind {
     /// RFC 7396 merge patch.
@@ -320,10 +320,11 @@ pub enum TwinCommand {
     Note(DeviceNote),
     /// Stores, discards or publishes the device's MQTT last will.
     Will(Box<WillChange>),
-    /// A request to a [`TurnHook`](crate::grain::TurnHook) of the owning cell. If it reaches the twin itself, the twin
+    /// A request to a [`TurnHook`](crate::grain::TurnHook) of the owning cell. If no hook handles the request, the twin
     /// refuses it.
     Hook(HookRequest),
-    /// Opens a direct method call. Its number is committed first, and the call is then sent to the gateway once.
+    /// Opens a direct method call. The call's number is committed first, and the call is then sent to the gateway only
+    /// once.
     CallMethod {
         /// Method name.
         method: String,
@@ -355,7 +356,7 @@ pub struct HookRequest {
 /// Selects the admission-control budget for a [`HookRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookRequestClass {
-    /// Changes no row.
+    /// A read-only request, which changes no row.
     Read,
     /// An ordinary write.
     Write,
@@ -398,7 +399,7 @@ pub enum MethodCallOutcome {
     /// the device or the caller was lost.
     #[default]
     Unknown,
-    /// The call reached no device. Its idempotency key is free again.
+    /// The call did not reach the device, so its idempotency key can be reused.
     NotDone,
     /// The device answered.
     Answered {
@@ -417,7 +418,7 @@ impl TwinCommand {
         Self::By(Box::new(AuthoredCommand { author, command: self }))
     }
 
-    /// The command without its author.
+    /// The command without its `By` wrapper, which holds the author.
     pub fn bare(&self) -> &Self {
         match self {
             Self::By(authored) => &authored.command,

@@ -1,6 +1,6 @@
 //! Contents: immutable files that are identified by their SHA-256.
 //!
-//! A twin names a content by any string that contains `content/<64 hex digits>`, so a URL names one too. This module
+//! A twin refers to a content by any string that contains `content/<64 hex digits>`, including a URL. This module
 //! computes no hashes.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::value::Value;
 /// Size of a chunk, the unit of verification. Only a content's last chunk is shorter. Part of the stored and wire
 /// formats.
 pub const CHUNK_BYTES: usize = 256 * 1024;
-/// Maximum size of a content. The index of such a content has 512 KiB, which fits into one frame.
+/// Maximum size of a content. The index of a content of this size takes 512 KiB, which fits into one frame.
 pub const CONTENT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Maximum size of a signature file. A minisign signature has about 300 bytes.
 pub const SIGNATURE_BYTES_MAX: usize = 1024;
@@ -91,7 +91,7 @@ impl Serialize for ContentId {
 
 impl<'de> Deserialize<'de> for ContentId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // `Bytes` accepts a string as well.
+        // Deserializing `Bytes` also accepts a string, so this handles both the binary and the hex form.
         let bytes = Bytes::deserialize(deserializer)?;
         Self::from_slice(&bytes).or_else(|| Self::from_hex(&bytes)).ok_or_else(|| D::Error::custom(InvalidContentId))
     }
@@ -129,12 +129,12 @@ impl ContentIndex {
         chunk_count(self.size_bytes)
     }
 
-    /// The size of a chunk; 0 past the end.
+    /// The size of a chunk; 0 if `chunk` is past the last chunk.
     pub fn chunk_bytes(&self, chunk: u32) -> usize {
         self.size_bytes.saturating_sub(chunk_offset(chunk)).min(CHUNK_BYTES as u64) as usize
     }
 
-    /// The SHA-256 of a chunk; `None` past the end.
+    /// The SHA-256 of a chunk; `None` if `chunk` is past the last chunk.
     pub fn chunk_hash(&self, chunk: u32) -> Option<&[u8]> {
         self.hashes.chunks(HASH_BYTES).nth(chunk as usize)
     }
@@ -169,7 +169,7 @@ pub fn chunk_offset(chunk: u32) -> u64 {
     u64::from(chunk) * CHUNK_BYTES as u64
 }
 
-/// The contents that a string names, in order and with repetitions.
+/// The ids of the contents that a string refers to, in order and including duplicates.
 pub fn names_in(text: &str) -> impl Iterator<Item = ContentId> {
     names_in_bytes(text.as_bytes())
 }

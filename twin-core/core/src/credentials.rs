@@ -113,12 +113,12 @@ pub struct GroupCredential {
     pub proof: GroupProof,
     /// The pattern of the device ids that the credential admits.
     pub ids: IdPattern,
-    /// The sites whose devices the credential admits; empty: all sites.
+    /// The sites whose devices the credential admits. An empty list means all sites.
     pub sites: Vec<SiteId>,
 }
 
 impl GroupCredential {
-    /// Is this device in the group? A box's twin never is.
+    /// Returns true if the device belongs to the group. A box's own twin never belongs to a group.
     pub fn covers(&self, device: &TwinId, site: &SiteId) -> bool {
         !device.is_of_box_in(site)
             && selects(Some(&self.ids), device, site)

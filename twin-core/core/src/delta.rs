@@ -45,8 +45,8 @@ crate::record! {
         graves: Vec<Tombstone> = Vec::new(),
         /// The paths of removed objects, oldest first, each path once. A path may hold another value by now.
         objects_gone: Vec<Tombstone> = Vec::new(),
-        /// The state of the latest restore. Set from the restore until the first attach, or until the device's hold
-        /// ends.
+        /// The state that is kept after the latest restore. Set from the restore until the first attach or, if the
+        /// device is held, until its hold ends.
         restored: Option<Box<Restored>> = None,
     }
 }

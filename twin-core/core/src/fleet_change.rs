@@ -142,8 +142,8 @@ pub(crate) fn value_before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -
     ValueBeforeChange { keys: path.keys().len(), value: None }
 }
 
-/// Builds the merge patch that reverts the properties that nothing has modified since the change; `None` if there are
-/// no such properties. `is_left` returns whether the node at a path (the property's own or an ancestor's) is unmodified
+/// Builds the merge patch that reverts each property that is unmodified since the change; `None` if there is no such
+/// property. `is_left` returns whether the node at a path (the property itself or one of its ancestors) is unmodified
 /// since the change.
 pub(crate) fn undo_patch<S: PropertyMetadata>(
     section: &Section<S>,
@@ -157,7 +157,8 @@ pub(crate) fn undo_patch<S: PropertyMetadata>(
             continue;
         }
         let whole = Path::from_keys(property.path.keys().iter().take(before.keys).cloned());
-        // If the change created a parent object and others have written into it since, remove only this property.
+        // If the change created a parent object and other writers have modified that object since, remove only this
+        // property.
         let (at, value) =
             if is_left(section, property, &whole) { (&whole, before.value.clone()) } else { (&property.path, None) };
         let nested = at.keys().iter().rev().fold(value.unwrap_or_default(), |value, key| {

@@ -47,9 +47,9 @@ crate::record! {
         pub gateway: Option<Box<str>> = None,
         /// Name of the behaviour that made the change.
         pub behaviour: Option<Box<str>> = None,
-        /// The person who was signed in.
+        /// Name of the signed-in person who made the change.
         pub person: Option<Box<str>> = None,
-        /// Names of the templates that gave a new twin its values.
+        /// Names of the templates that supplied a new twin's initial values.
         pub template: Option<Box<str>> = None,
         /// Whether the write may set the tags that templates reserve for operators. True if the author has the scope
         /// `operate`, or if the write only copies another twin's values.
@@ -132,7 +132,7 @@ impl SectionDiff {
     }
 }
 
-/// The values that `old` has at the paths that a merge patch touches, as a merge patch.
+/// Builds the inverse of a merge patch: the values that `old` has at the paths that `patch` touches.
 fn values_under<S: PropertyMetadata>(patch: &Value, old: Option<&SectionTreeObject<S>>) -> Value {
     let members = patch.as_object().into_iter().flatten().map(|(key, new)| {
         let value = match (old.and_then(|old| old.node(std::slice::from_ref(key))), new) {

@@ -47,7 +47,7 @@ impl IdPattern {
         }
     }
 
-    /// Does the id of a twin in this site match?
+    /// Returns true if the pattern matches `id`, with `site` substituted for `{site}`.
     pub fn matches(&self, id: &str, site: &str) -> bool {
         let (before, after) = self.0.split_once('*').map_or((&*self.0, None), |(before, after)| (before, Some(after)));
         let Some(rest) = parts(before, site).into_iter().try_fold(id, str::strip_prefix) else { return false };
@@ -57,8 +57,8 @@ impl IdPattern {
         })
     }
 
-    /// The other sites for which `id` also matches the pattern, limited to site ids at least as long as `site`. For
-    /// example, `store-1-2` is a rival of `store-1` for `store-1-2-fridge`.
+    /// Returns the rivals of `site`: the other sites for which `id` also matches the pattern, and whose ids are at
+    /// least as long as `site`. For example, `store-1-2` is a rival of `store-1` for the twin `store-1-2-fridge`.
     pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
         let is_rival = |other: &SiteId| other != site && other.as_str().len() >= site.as_str().len();
         self.sites_of(id).into_iter().filter(is_rival).collect()

@@ -40,12 +40,12 @@ pub enum IdError {
         /// A human-readable list of the allowed characters.
         allowed: &'static str,
     },
-    /// `.` or `..`, which a URL path cannot carry.
+    /// The name is `.` or `..`, which cannot be a segment of a URL path.
     #[error("{what} {value:?} is not allowed: URLs treat it as a relative path")]
     Dots {
         /// The kind of name, such as "twin id".
         what: &'static str,
-        /// The value.
+        /// The refused name.
         value: String,
     },
 }
@@ -171,7 +171,7 @@ name!(
 );
 
 name!(
-    /// The user-facing id of a change of many twins. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The user-facing id of a multi-twin change. 1-64 characters of `A-Z a-z 0-9 - . _`.
     ChangeId,
     "change id",
     CHANGE_ID_BYTES_MAX,

@@ -44,8 +44,8 @@ pub enum JsonError {
         /// The offset at which the nesting limit is exceeded.
         at: usize,
     },
-    /// An integer beyond +-2^52, the range that is safe in a double and so in JavaScript. Also an integer written with
-    /// a fraction or exponent that a double would round.
+    /// The input contains an integer beyond +-2^52, the range that is exact in a double and so in JavaScript, or an
+    /// integer that is written with a fraction or exponent and that a double would round.
     #[error(
         "{what} contains the integer {literal} at {pointer:?}; integers must be within +-2^52 (4503599627370496): send it as a string"
     )]

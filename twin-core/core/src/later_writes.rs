@@ -31,8 +31,8 @@ impl OpenChanges {
     /// No change has ever started.
     pub const NONE: Self = Self { oldest: None, latest: ChangeOrder::new(0) };
 
-    /// Returns true if a write recorded with this order can still make a change skip a property. Also true for an order
-    /// above `latest`, which a leader with a newer view of the changes recorded.
+    /// Returns true if a write recorded with this order can still make a change skip a property. Also true if the order
+    /// is above `latest`, which means that it was recorded by a leader with a newer view of the changes.
     fn is_affected_by(self, order: ChangeOrder) -> bool {
         order > self.latest || self.oldest.is_some_and(|oldest| oldest <= order)
     }
@@ -111,7 +111,7 @@ impl LaterWrites {
         *self != before
     }
 
-    /// Was this property, or one above or below it, written after the change with this order started?
+    /// Returns true if this property, an ancestor or a descendant was written after the change with this order started.
     pub(crate) fn supersedes(&self, kind: SectionKind, path: &Path, change: ChangeOrder) -> bool {
         let overlaps = |record: &LaterWrite| record.path.covers(path) || path.covers(&record.path);
         self.0

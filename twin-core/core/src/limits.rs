@@ -51,8 +51,8 @@ pub const EVENT_BYTES_MAX: usize = 640 * 1024;
 pub const LARGE_EVENT_BYTES: usize = 128 * 1024;
 /// Largest payload of a method call to an MQTT device, and of its response. The same as Azure IoT Hub's limit.
 pub const CALL_BYTES_MAX: usize = 128 * 1024;
-/// Maximum length of the text that explains why a device is offline or a value is unknown. The text fits on one line of
-/// a screen.
+/// Maximum length of the text that explains why a device is offline or a value is unknown. Short enough to display on
+/// one line.
 pub const AVAILABILITY_REASON_BYTES_MAX: usize = 200;
 /// Longest name of a failed component, such as a bus, that has taken several devices offline. The name also identifies
 /// their shared alarm.
@@ -62,7 +62,7 @@ pub const AVAILABILITY_CAUSE_BYTES_MAX: usize = 96;
 pub const UNKNOWN_VALUES_MAX: usize = 32;
 /// Maximum number of availability declarations in one request.
 pub const DECLARATIONS_MAX: usize = 512;
-/// Maximum length of a device's model id, and of the reason for its status.
+/// Maximum length of a device's model id, and of its status reason (why it was enabled or disabled).
 pub const NOTE_BYTES_MAX: usize = 512;
 /// Largest payload of an alarm. Kept small, so that many alarms fit into the alarm reserve of each budget.
 pub const ALARM_PAYLOAD_BYTES_MAX: usize = 4 * 1024;
@@ -82,8 +82,9 @@ pub const TOMBSTONES_MAX: usize = 256;
 /// section.
 pub const TOMBSTONES_BYTES_MAX: usize = 8 * 1024;
 
-/// Maximum total size of the `desired` paths that are written while a device is held. A held device keeps its newer
-/// values after a restore, instead of receiving the backup's. Enough for more than a thousand properties.
+/// Maximum total size of the `desired` paths that a twin records as written while its device is held. (After a restore,
+/// a held device keeps its newer values, and receives only the properties at these paths.) Enough for more than a
+/// thousand properties.
 pub const HELD_WRITES_BYTES_MAX: usize = 32 * 1024;
 /// Maximum number of rejections stored per twin. The oldest is evicted first.
 pub const REJECTIONS_MAX: usize = 16;
@@ -102,17 +103,17 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024;
 pub const HISTORY_SHORT_VALUES_BYTES_MAX: usize = 256;
 /// Maximum encoded size of the list of properties that a shortened history entry omits.
 pub const HISTORY_SHORT_NAMES_BYTES_MAX: usize = 256;
-/// The alarm reserve of a budget is the budget divided by this number, and is either part of the budget or added on top
-/// of it. Applies to the outbox's bytes, a session's credit, and a node's admitted bytes and disk reserve. A typical
-/// alarm has 200 bytes, so the smallest reserve holds hundreds. The budgets for dirty rows and the log use storage's
-/// `ALARM_HEADROOM_PART` instead.
+/// Divisor that gives the size of a budget's alarm reserve. Depending on the budget, the reserve is part of it or is
+/// added on top. Applies to the outbox's bytes, a session's credit, and a node's admitted bytes and disk reserve. A
+/// typical alarm has 200 bytes, so the smallest reserve holds hundreds. The budgets for dirty rows and the log use
+/// storage's `ALARM_HEADROOM_PART` instead.
 pub const ALARM_RESERVE_PART: u64 = 16;
 /// Maximum number of method calls per twin that are waiting for a response.
 pub const OPEN_CALLS_MAX: usize = 8;
 
-/// Time without a session after which a gateway's devices may be taken over by other gateways. A gateway also considers
-/// a device to be in its range for this long after the device's last message. Longer than a restart of a node or a box,
-/// and short enough that the takeover happens before anyone is sent to repair the gateway.
+/// How long a gateway can be without a session before other gateways may take over its devices. Also how long after a
+/// device's last message a gateway considers the device to be in range. Longer than a restart of a node or a box, and
+/// short enough that the takeover happens before anyone is sent to repair the gateway.
 pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
 
 /// Retry delay of a takeover that waits for another gateway's backlog. Much shorter than the interval of that gateway's

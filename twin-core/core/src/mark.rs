@@ -20,7 +20,7 @@ crate::record! {
     pub struct HighWaterMark {
         /// The gateway that the mark is for.
         pub gateway: GatewayId,
-        /// The outbox that `stay` was opened on.
+        /// The id of the gateway's outbox when `stay` began.
         pub outbox: OutboxId,
         /// The gateway's most recently attached `Stay`. Its boot number is 0 if no stay has attached yet.
         pub stay: Stay,
@@ -113,8 +113,8 @@ impl HighWaterMark {
         }
     }
 
-    /// Starts a new stay under a new attachment number. State and alarm numbers restart. Event numbers continue, since
-    /// events belong to no stay.
+    /// Starts a new `Stay` with a new attachment number. The sequence numbers of state messages and alarms restart.
+    /// Those of events continue, since events do not belong to a stay.
     pub(crate) fn begin(&mut self, sender: &MessageSender, attachment: AttachmentNo) {
         self.outbox = sender.outbox;
         self.stay = sender.stay;

@@ -19,7 +19,7 @@ pub enum MalformedMsgpack {
     Integer(u64),
 }
 
-/// A MessagePack token: a scalar, or the header of the content that follows.
+/// A MessagePack token: a scalar, or the header of an array or map.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MsgpackToken<'a> {
     /// `null`

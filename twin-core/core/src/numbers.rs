@@ -56,8 +56,8 @@ number!(
     u64
 );
 number!(
-    /// The gapless sequence number of a message within (stay, class), or of an event within (outbox, boot, twin).
-    /// Starts at 1.
+    /// A gapless sequence number, starting at 1. Messages are numbered per `Stay` and class; events per outbox, boot
+    /// and twin.
     Seq,
     u64
 );
@@ -113,12 +113,13 @@ impl WallTime {
     }
 }
 
-/// A gateway's period of serving one device, identified by the gateway's boot and a counter within it.
+/// A period during which a gateway serves one device. Identified by the gateway's boot number and a counter within that
+/// boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stay {
     /// The boot in which the stay was opened.
     pub boot: Boot,
-    /// The stay's number among the stays of one twin on one gateway within the boot. Starts at 1.
+    /// Counts the gateway's `Stay`s for this twin within the boot. Starts at 1.
     pub counter: u32,
 }
 

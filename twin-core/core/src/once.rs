@@ -1,12 +1,12 @@
 //! Changes with an idempotency key, which take effect once however often they are sent.
 //!
 //! The twin stores the key, a fingerprint of the request and the outcome in its head row, in the same log entry as the
-//! change, so both survive a failure or neither does. A retry is answered from that record. It is a read, and like any
-//! read waits for the in-flight changes that it depends on. A refused request had no effect and is not recorded, so its
-//! retry is evaluated again.
+//! change, so both survive a failure or neither does. A retry is answered from that record. Like any read, it waits for
+//! the in-flight changes that it depends on. A refused request had no effect and is not recorded, so its retry is
+//! evaluated again.
 //!
-//! **Retention.** A twin stores [`IDEMPOTENCY_KEYS_MAX`](crate::limits::IDEMPOTENCY_KEYS_MAX) keys of changes, and as
-//! many of method calls. A new key evicts the oldest of its kind, but only if that has been stored for
+//! **Retention.** A twin stores [`IDEMPOTENCY_KEYS_MAX`](crate::limits::IDEMPOTENCY_KEYS_MAX) keys for changes, and the
+//! same number for method calls. A new key evicts the oldest key of its kind, but only if that key has been stored for
 //! [`IDEMPOTENCY_KEPT_MIN`](crate::limits::IDEMPOTENCY_KEPT_MIN). Until then the new request is refused with a retry
 //! delay.
 //!
@@ -16,14 +16,14 @@
 //! retention, but never shorten it. The grain does not count the age: its count would restart with each activation, so
 //! a client whose retry activates the grain would never see a key expire.
 //!
-//! **Method calls** are recorded with their number when they are opened, before they are sent. The device's answer is
-//! added when they are closed. A retry gets what is recorded, and never causes a second call. A call that reached no
-//! device frees its key.
+//! **Method calls** are recorded with their call number when they are opened, before they are sent. The device's answer
+//! is added when they are closed. A retry is answered from the record, and never causes a second call. A call that
+//! reached no device frees its key.
 //!
 //! **Incarnations.** The records belong to one incarnation of the twin, and are deleted with it; no tombstone keeps
-//! them. A retry that finds a later incarnation changes that one, and a retried PUT that finds no twin creates one. A
-//! client can prevent this with `If-Match`, since etags are never reused. A delete takes no key for the same reason:
-//! the key would have to be stored in the twin that it deletes.
+//! them. If the twin was recreated, a retry changes the new incarnation, and if it was deleted, a retried PUT recreates
+//! it. A client can prevent this with `If-Match`, since etags are never reused. A delete takes no key for the same
+//! reason: the key would have to be stored in the twin that it deletes.
 
 use std::time::Duration;
 
@@ -209,7 +209,7 @@ mod tests {
     use crate::rows::{RowKind, decode, encode};
 
     record! {
-        /// `StoredAnswer` as releases without signed statuses read and write it.
+        /// The layout of `StoredAnswer` in releases that support only `u16` status codes.
         #[derive(Debug, PartialEq)]
         struct Before { status: u16, payload: Value, is_cut: bool = false }
     }

@@ -9,8 +9,9 @@ use crate::value::Value;
 /// An operation that changes one property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Op {
-    /// Sets a leaf to a scalar or an array, or with `{}` ensures that it is an object, keeping an existing object.
-    /// Non-objects along the path become objects. The value is never null or a non-empty object.
+    /// Sets a leaf to a scalar or an array. With the value `{}`, ensures that the property is an object, and leaves an
+    /// existing object unchanged. Non-objects along the path become objects. The value is never null or a non-empty
+    /// object.
     Set {
         /// The property to set.
         path: Path,

@@ -10,15 +10,15 @@ pub enum ReportOrigin {
     /// A third party's notice about the device, such as an MQTT last will or a bridge's `offline` message.
     Notice,
     /// A cached value of unknown age, such as a retained MQTT message. It sets only properties that the twin lacks and
-    /// that are not known to be faulty. It clears no rule's alarm, and reaches neither series nor sinks.
+    /// that are not known to be faulty. It does not clear any rule's alarm, and is not passed to series or sinks.
     Retained,
-    /// A late reading, whose own timestamp is older than the property's newest reading. It fills series, reaches sinks,
-    /// and may raise an alarm, but changes no property and ends no alarm. It is not sent to a node of an earlier
-    /// release, and becomes a dead letter instead.
+    /// A late reading, whose own timestamp is older than the property's newest reading. It is passed to series and
+    /// sinks, and may raise an alarm, but does not change a property or end an alarm. If the node runs an earlier
+    /// release, the reading is not sent, and becomes a dead letter instead.
     History,
     /// A reading whose own timestamp is unreadable, implausible, or from a clock that was set back, so its arrival time
-    /// is used instead. The reading may be stale, so it ends no alarm immediately. It is not sent to a node of an
-    /// earlier release, and becomes a dead letter instead.
+    /// is used instead. The reading may be stale, so it does not end an alarm immediately. If the node runs an earlier
+    /// release, the reading is not sent, and becomes a dead letter instead.
     Redated,
 }
 

@@ -1,17 +1,17 @@
 //! Rewrites a twin's rows for a new lineage when they are restored from a backup.
 //!
-//! The twin loses everything after the backup, but gateways, devices and back offices remember it. So that no number is
-//! ever reused, **every counter is raised by a multiple of [`LINEAGE_SPAN`]**: each lineage's numbers lie in their own
-//! span, above those of all earlier lineages. The consequences for each counter:
+//! The twin loses all changes made after the backup, but gateways, devices and back offices may have seen them. So that
+//! no number is ever reused, **every counter is raised by a multiple of [`LINEAGE_SPAN`]**: each lineage's numbers lie
+//! in their own span, above those of all earlier lineages. The consequences for each counter:
 //!
-//! - Versions: a reader at a version of an older lineage gets a snapshot, since the floor of [`Desired`] is raised. The
-//!   snapshot's version is always newer than the reader's.
+//! - Versions: a reader at a version of an older lineage gets a snapshot, since the delta floor of [`Desired`] is
+//!   raised. The snapshot's version is always newer than the reader's.
 //! - Attachments: a gateway that attached after the backup has seen a higher number than the twin knows. That number is
 //!   translated to the same offset in this lineage (`carried_over`), so of two such gateways the one that attached last
 //!   still wins.
-//! - Marks: the sequence numbers that the twin accepted after the backup are missing. For state and alarms, the gateway
-//!   is told of the gap, declares the numbers lost and counts them. Events cannot declare a range lost, so the first
-//!   new event is accepted whatever its number ([`HighWaterMark::recovered`]).
+//! - High-water marks: the sequence numbers that the twin accepted after the backup are missing. For state and alarms,
+//!   the gateway is told of the gap, declares the numbers lost and counts them. A range of events cannot be declared
+//!   lost, so the first new event is accepted regardless of its sequence number ([`HighWaterMark::recovered`]).
 //! - Alarms: new alarms are numbered in the new span. Stored alarms keep the numbers under which they were published.
 //! - The device's acknowledgements are reset, since it may have applied a newer `desired` that the twin does not know.
 //!
@@ -27,7 +27,7 @@ use crate::mark::{HighWaterMark, HighWaterMarks};
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version};
 use crate::rows::{HeadRow, HomeRow, HotRow, RowError, RowKind, decode, encode};
 
-/// The distance between the numbers of consecutive lineages: more than a twin's counters reach in years.
+/// The size of each lineage's range of counter values. A twin's counters would take years to exhaust it.
 pub const LINEAGE_SPAN: u64 = 1 << 32;
 
 /// The amount by which the version of `desired` skips ahead if a gateway has a version that was issued after an earlier
@@ -38,9 +38,9 @@ pub const RESYNC_SPAN: u64 = 1 << 12;
 /// integer in JSON (2^53).
 pub const LINEAGES_PASSED_MAX: u64 = 1 << 10;
 
-/// The distance between the short versions of consecutive lineages: more changes than a device makes between a backup
-/// and its restore. A twin's version is the sum of its three sections' versions, so three times [`LINEAGES_PASSED_MAX`]
-/// of these spans must fit into 31 bits.
+/// The size of each lineage's range of short versions (see `short_version`). Larger than the number of changes that a
+/// device makes between a backup and its restore. A twin's version is the sum of its three sections' versions, so three
+/// times [`LINEAGES_PASSED_MAX`] of these spans must fit into 31 bits.
 const SHORT_SPAN: u64 = 1 << 19;
 
 /// Maps a version to 31 bits, for clients that read versions as 32-bit integers: the SDKs of Azure IoT Hub and AWS IoT.
@@ -60,7 +60,8 @@ pub struct CounterRaise {
 }
 
 impl CounterRaise {
-    /// Creates a raise by this many lineages; `None` unless it is 1 to [`LINEAGES_PASSED_MAX`].
+    /// Creates a raise by this many lineages. Returns `None` unless `lineages` is between 1 and
+    /// [`LINEAGES_PASSED_MAX`].
     pub fn past(lineages: u64) -> Option<Self> {
         (1..=LINEAGES_PASSED_MAX)
             .contains(&lineages)
@@ -94,8 +95,8 @@ impl CounterRaise {
         if counter == 0 { 0 } else { self.number(counter) }
     }
 
-    /// Raises a home slot's floor, so that recreated twins start above all numbers that the older lineage may have
-    /// issued.
+    /// Raises the floor of a home slot (a hash bucket of twin ids), so that recreated twins start above all numbers
+    /// that the older lineage may have issued.
     pub fn floor(self, floor: Floor) -> Floor {
         Floor::new(self.number(floor.get()))
     }

@@ -80,10 +80,10 @@ pub enum Refusal {
     GatewayNotFound {
         /// The site.
         site: SiteId,
-        /// The name.
+        /// The requested gateway name.
         name: GatewayName,
     },
-    /// The gateway name is taken. Credentials are shown only once: rotate them to get new ones.
+    /// The gateway name is already taken. The existing gateway's credentials cannot be shown again, only rotated.
     #[error(
         "site {site} already has a gateway {name}; its credentials are shown only once: rotate them to get new ones \
          (`twinctl gateway rotate`)"
@@ -91,7 +91,7 @@ pub enum Refusal {
     GatewayExists {
         /// The site.
         site: SiteId,
-        /// The name.
+        /// The gateway name that is already taken.
         name: GatewayName,
     },
     /// The gateway's boot number is not greater than its last committed boot number: its disk was rolled back, or two
@@ -227,9 +227,9 @@ pub enum Refusal {
         minutes = IDEMPOTENCY_KEPT_MIN.as_secs() / 60
     )]
     KeysUsedUp {
-        /// The limit.
+        /// The maximum number of stored keys.
         keys: u64,
-        /// Describes the scope in which the keys are remembered: "changes of twin a".
+        /// Describes the scope to which the limit applies, such as "changes of twin a".
         of: String,
         /// Time until the oldest key expires, in milliseconds.
         retry_after_ms: u64,
@@ -243,7 +243,7 @@ pub enum Refusal {
     KeySpent {
         /// The key.
         key: String,
-        /// Describes the result of the key's first use.
+        /// Describes the credentials that the key's first use created.
         what: String,
         /// Advice on what to do instead.
         instead: String,

@@ -26,7 +26,7 @@ pub enum ReportError {
         "malformed report from the gateway: it refers to property number {index}, but has declared only {known} property names"
     )]
     UnknownPath {
-        /// The index.
+        /// The unknown path index.
         index: u64,
         /// The number of entries in the path table.
         known: usize,

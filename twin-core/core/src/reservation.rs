@@ -12,7 +12,8 @@ use crate::ids::{SiteId, TwinId};
 use crate::refusal::Refusal;
 
 impl TwinCommand {
-    /// The site in which the command may create its twin, if its sender is limited to that site.
+    /// Returns the site in which the command may create its twin. `None` if the command cannot create a twin, or its
+    /// sender is not restricted to that site.
     pub fn creates_for_site(&self) -> Option<&SiteId> {
         match self.bare() {
             Self::InSite { site, command } => command.names_site().filter(|named| *named == site),

@@ -200,7 +200,7 @@ record! {
         pub site: SiteId,
         /// The twin's incarnation.
         pub incarnation: Incarnation,
-        /// The back office's labels.
+        /// The `tags` section.
         pub tags: Packed<Tags>,
         /// The latest version of `desired` that was delivered to the device's gateway.
         pub delivered: Version,

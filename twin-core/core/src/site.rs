@@ -18,7 +18,7 @@ crate::record! {
         pub time_zone: Option<String>,
         /// The revision of the cluster's definitions at which this profile was last edited.
         pub revision: u64,
-        /// The idempotency keys of the latest edits.
+        /// The idempotency keys of the latest edits of this profile.
         pub keys: Vec<String>,
         /// The site's opening date and closures.
         pub calendar: SiteCalendar = SiteCalendar::default(),
@@ -30,8 +30,8 @@ crate::record! {
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct SiteCalendar {
-        /// The calendar's settings as text, by name: `opens`, `closed`, `off`, `archived` and `fromFolder`. Unset ones
-        /// are absent.
+        /// The calendar's settings as text, by name: `opens`, `closed`, `off`, `archived` and `fromFolder`. A setting
+        /// that is not set has no entry.
         pub settings: BTreeMap<String, String>,
         /// The closures derived from `settings`, and past closures derived from earlier settings.
         pub closures: Vec<Closure>,
@@ -70,11 +70,11 @@ pub type SiteGroup = Arc<BTreeSet<SiteId>>;
 /// The sites that a caller may access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SiteReach {
-    /// All sites, and the routes that concern the whole cluster.
+    /// Access to all sites, and to the cluster-wide routes.
     All,
     /// One site.
     Site(SiteId),
-    /// A set of sites, which may be empty. A single site is normally [`Self::Site`].
+    /// A set of sites, which may be empty. Access to a single site is normally represented as [`Self::Site`].
     Group(SiteGroup),
 }
 

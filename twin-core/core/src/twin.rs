@@ -1,9 +1,9 @@
 //! The step function: applies a command to a twin, and returns an answer, changed rows and events.
 //!
-//! It is pure and deterministic: the same commands with the same contexts give the same bytes.
+//! The function is pure and deterministic: the same commands with the same contexts give the same bytes.
 //!
-//! **Invariant:** a refused command changes nothing. If a step's result has no changed row, no credentials, no will and
-//! no `fleet_step` record, there is nothing to commit.
+//! **Invariant:** a refused command changes nothing. If a step's result has no changed row, no credentials, no update
+//! of the MQTT will and no `fleet_step` record, there is nothing to commit.
 
 mod alarm;
 mod attach;
@@ -76,7 +76,7 @@ pub struct StepResult {
     pub answer: Result<CommandAnswer, Refusal>,
     /// The rows to commit. [`Twin::encode`] encodes them.
     pub changed: ChangedRows,
-    /// Events for observers and gateways, once the change is committed.
+    /// Events to send to observers and gateways once the change is committed.
     pub events: Vec<TwinEvent>,
     /// After a delete: the value to which the home slot's floor must be raised in the same commit.
     pub delete_floor: Option<Floor>,
@@ -84,7 +84,7 @@ pub struct StepResult {
     pub registered: Option<Box<CredentialRegistration>>,
     /// The record of this twin's step in a multi-twin change, to be committed with the rows.
     pub fleet_step: Option<Box<FleetStepDone>>,
-    /// The update of the device's stored will; `None` leaves it unchanged.
+    /// The update of the device's stored MQTT will message; `None` leaves the message unchanged.
     pub will: Option<StoredWillUpdate>,
     /// The entry for the twin's history, to be committed with the rows. Set if `tags` or `desired` changed.
     pub history: Option<Box<NewHistoryEntry>>,

@@ -89,7 +89,7 @@ impl Value {
         }
     }
 
-    /// The boolean, if the value is one.
+    /// The boolean, if the value is `true` or `false`.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(bool) => Some(*bool),
@@ -117,8 +117,8 @@ impl Value {
         }
     }
 
-    /// Approximate heap bytes that the value owns. An object with one small number takes a hundred times the size of
-    /// its JSON.
+    /// Approximate heap memory that the value owns, in bytes. An object that holds one small number takes a hundred
+    /// times the size of its JSON.
     pub fn heap_bytes(&self) -> usize {
         /// The allocator's overhead per allocation.
         const ALLOCATION_OVERHEAD_BYTES: usize = 16;

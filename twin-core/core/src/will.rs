@@ -19,11 +19,11 @@ record! {
     pub struct Will {
         /// The attachment that registered the will.
         pub attachment: AttachmentNo,
-        /// The time without messages after which the device counts as lost, in milliseconds.
+        /// Inactivity timeout, in milliseconds: the device counts as lost if it sends no message for this long.
         pub silence_ms: u64,
         /// Topic to publish to.
         pub topic: String,
-        /// Message: JSON, or any other text.
+        /// The message's payload: JSON, or any other text.
         pub payload: String,
     }
 }

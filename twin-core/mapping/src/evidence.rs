@@ -17,7 +17,7 @@ use crate::value_map::{Sample, ValueMap};
 
 /// The path under which a fault of the device's clock appears in the twin's list of unknown values. The path is not a
 /// reported property. The fault is modelled as an unknown value because agents, nodes of all releases, the console and
-/// a site's health already handle unknown values.
+/// the site health checks already handle unknown values.
 pub fn clock_path() -> Path {
     Path::from_keys(["deviceClock"])
 }
@@ -30,8 +30,8 @@ pub struct UnknownValues(BTreeMap<String, bool>);
 /// The result of [`UnknownValues::weigh`].
 #[derive(Debug)]
 pub struct Weighed {
-    /// The reports built from the reading. The last report holds the current values, unless all values are late or
-    /// stored readings (`History`).
+    /// The reports built from the reading. The last report holds the current values, unless all values have the origin
+    /// `History` (they are late, or come from a message's `history` list).
     pub patches: Vec<ReportPatch>,
     /// The errors for the reading's unreadable parts.
     pub errors: Vec<String>,
@@ -76,7 +76,8 @@ impl UnknownValues {
                 self.report(map, part.values, part.gaps, cache, &mut errors)
             };
             patch.unknown.extend(clock_fault.clone().map(|reason| (clock_path(), reason)));
-            // Keep an implausible timestamp in the patch, so that the gateway counts it as ignored.
+            // Keep an implausible timestamp in the patch, so that the gateway includes it in its count of ignored
+            // timestamps.
             let measured_at = measured_at.filter(|_| origin != ReportOrigin::Redated || clock_fault.is_some());
             patches.push(ReportPatch { origin, measured_at, is_judged: true, ..patch });
         }

@@ -32,11 +32,12 @@ const OTHERS: &str = "*";
 pub struct Arrival {
     /// The time by the cluster's clock.
     pub wall: WallTime,
-    /// The time, in milliseconds, on a clock that runs only while the device's messages can be received.
+    /// The time, in milliseconds, on a clock that pauses whenever the device's messages cannot be received.
     pub listened_ms: u64,
 }
 
-/// Returns the reading's own timestamp, unless it comes from a clock that was never set or is too far ahead of `now`.
+/// Returns `measured_at` if it is plausible: it does not come from a clock that was never set, and is not too far ahead
+/// of `now`.
 pub fn plausible(measured_at: Option<WallTime>, now: WallTime) -> Option<WallTime> {
     measured_at.filter(|time| (PLAUSIBLE_FROM..=now.plus(CLOCK_SKEW)).contains(time))
 }
@@ -57,10 +58,10 @@ record! {
     struct Property {
         /// The time of the newest reading, capped at its arrival time.
         newest: WallTime,
-        /// The device's timestamp on the newest dated reading, used to detect duplicates. Later than `newest` if the
-        /// device's clock is fast.
+        /// The device's timestamp on the newest reading that had a timestamp. Used to detect duplicates. Later than
+        /// `newest` if the device's clock runs ahead.
         measured_at: Option<WallTime>,
-        /// The [`Arrival::listened_ms`] of the latest current reading.
+        /// The [`Arrival::listened_ms`] of the latest reading that was classified as current.
         heard_ms: u64,
         /// The device has sent the same value twice in a row, which shows that it also reports unchanged values.
         is_repeated: bool,
@@ -89,8 +90,9 @@ impl Property {
         let origin = match own {
             Some(own) if own < newest => self.follow_late(own, arrival.wall),
             Some(own) if Some(own) < plausible(self.measured_at, arrival.wall) => {
-                // The source's clock was fast. A reading dated at the present time is ambiguous: it may be an older
-                // reading, or the clock may have been corrected.
+                // The previous reading's timestamp was in the future. If this reading's timestamp is the present time,
+                // it is ambiguous: the reading may be older than the previous reading, or the source's clock may have
+                // been corrected.
                 let is_dated_now = (arrival.wall.minus_ms(ARRIVAL_PRECISION_MS)..=arrival.wall).contains(&own);
                 if is_dated_now { ReportOrigin::Redated } else { self.follow_late(own, arrival.wall) }
             }
@@ -115,8 +117,9 @@ impl Property {
         origin
     }
 
-    /// Distinguishes a resent reading from a live reading whose clock was set back. Neither case lowers `newest`: the
-    /// source may only be resending, and its live readings must still count as current afterwards.
+    /// Classifies a late reading: as `History` if it appears to be resent, or as `Redated` if it appears to be live,
+    /// from a clock that was set back. Neither case lowers `newest`: the source may only be resending, and its live
+    /// readings must still count as current afterwards.
     fn follow_late(&mut self, own: WallTime, now: WallTime) -> ReportOrigin {
         let continues = |run: &LateRun| {
             let waited_ms = now.get() - run.last_arrival.get();
@@ -209,8 +212,8 @@ impl Freshness {
     /// If `patch` is a current report, and the numeric property at `path` has not been reported for longer than
     /// `within` plus `slack_ms`, marks the property as expired in `patch`.
     ///
-    /// With the default timeout (`None`), a property expires only if the device has ever repeated its value, since
-    /// other properties may be sent only on change.
+    /// With the default timeout (`within` is `None`), a property expires only if the device has ever sent the same
+    /// value twice in a row. Otherwise the device may be sending the property only when it changes.
     pub fn expire(
         &mut self,
         patch: &mut ReportPatch,

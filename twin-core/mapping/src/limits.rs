@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use twin_core::numbers::WallTime;
 
-/// Default timeout (`expect`) for a device's messages and repeated values. Battery sensors report at least once a day.
+/// Default timeout (`expect`) for a device's messages, and for values that the device resends even when they are
+/// unchanged. Battery-powered sensors report at least once a day.
 pub const EXPECT_DEFAULT: &str = "25h";
-/// Longest `expect`, in hours: a year.
+/// Maximum `expect` timeout, in hours: a year.
 pub const EXPECT_HOURS_MAX: u64 = 365 * 24;
 /// Maximum number of readings in the list that `each` or `history` names: a day of readings at six-minute intervals.
 pub const EACH_MAX: usize = 256;
-/// Maximum number of unknown values kept for one device. Also the number of tracked properties beyond which new
-/// properties share one newest timestamp. (Expiry checks may track up to twice as many properties.)
+/// Maximum number of unknown values kept for one device. Also the maximum number of properties whose newest timestamp
+/// is tracked separately; further properties share one entry. (Expiry checks may track up to twice as many properties.)
 pub const DEVICE_ENTRIES_MAX: usize = 64;
 /// Maximum length of the JSON pointer of a property whose newest time is tracked separately.
 pub const POINTER_BYTES_MAX: usize = 100;
@@ -19,15 +20,15 @@ pub const POINTER_BYTES_MAX: usize = 100;
 pub const PLAUSIBLE_FROM: WallTime = WallTime::new(1_577_836_800_000);
 /// Maximum tolerated clock skew between a reading's timestamp and the cluster's clock.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(300);
-/// Tolerance for arrival times. A reading dated up to this long before the arrival of an undated reading is not late,
-/// since its timestamp may be in whole seconds.
+/// Tolerance when comparing a timestamp with an arrival time, since the timestamp may be in whole seconds. A reading
+/// does not count as late if its timestamp is at most this long before the arrival of a reading without a timestamp.
 pub const ARRIVAL_PRECISION_MS: u64 = 5000;
 /// Maximum interval between the arrivals of two readings that are assumed to come from the same message's list of
 /// readings.
 pub const LIST_ARRIVAL_MS: u64 = 1000;
 
-/// How long possibly stale readings must stay within a rule's limit before they end the rule's alarm or firing. Equal
-/// to the default delay of a watch.
+/// How long possibly stale (`Redated`) readings must stay within a rule's limit before they end the rule's alarm or its
+/// firing state. Equal to the default delay of a watch.
 pub const DOUBTFUL_RECOVERY_MS: u64 = 15 * 60_000;
 
 /// Number of consecutive late readings that indicate a clock that was set back, if their timestamps advance at the same

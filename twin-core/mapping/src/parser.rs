@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::payload::{is_non_finite, parse_number};
 
-/// Parses a message; `None`: it is not JSON.
+/// Parses a message. Returns `None` if it is not JSON and cannot be repaired.
 pub fn parse_message(bytes: &[u8]) -> Option<Value> {
     // Tolerate invalid UTF-8, which occurs inside strings (such as a degree sign in Latin-1), and the terminating NUL
     // that C programs often send.

@@ -19,7 +19,7 @@ pub struct ReportPatch {
     pub unknown: Vec<(Path, String)>,
     /// The properties in `unknown` that are unknown only because they have not been reported within their timeout.
     pub expired: Vec<Path>,
-    /// When the values were measured; `None`: just now.
+    /// When the values were measured; `None` means that they were measured just now.
     pub measured_at: Option<WallTime>,
     /// [`Freshness`](crate::Freshness) has already classified the values as current or late, and `origin` holds the
     /// result.

@@ -1,4 +1,4 @@
-//! Texts with placeholders, such as `doors/{name}/set` and `{site}-{/id}`.
+//! String templates with placeholders, such as `doors/{name}/set` and `{site}-{/id}`.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -10,12 +10,12 @@ enum Part {
     Placeholder(String),
 }
 
-/// A text with placeholders.
+/// A string template with placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template(Vec<Part>);
 
 impl Template {
-    /// Parses a text, and fills in `{site}`.
+    /// Parses a template, and fills in `{site}`.
     pub fn parse(text: &str, site: &str) -> Result<Self, String> {
         let text = text.replace("{site}", site);
         let mut pieces = text.split('{');

@@ -54,14 +54,14 @@ impl Validity {
         patterns.flat_map(|patterns| &patterns.0).map(String::as_str)
     }
 
-    /// Returns whether the default checks apply to the property. Under these checks, null, NaN or text in place of a
-    /// number makes the property unknown.
+    /// Returns whether the default validity checks apply to the property. These checks make a numeric property unknown
+    /// if its value is null, NaN or non-numeric text.
     pub(crate) fn has_defaults(&self, path: &Path) -> bool {
         matching(&self.invalid, path).all(Option::is_some)
     }
 
-    /// Returns whether the property is numeric because `valid` has a range for it. A range for all properties counts
-    /// only if the map lists the property by name (`is_listed`).
+    /// Returns whether the property counts as numeric because `valid` has a range for it. A range whose pattern is `*`
+    /// counts only if the map lists the property by name (`is_listed`).
     pub(crate) fn is_number(&self, path: &Path, is_listed: bool) -> bool {
         let text = path.keys().join("/");
         self.valid.iter().any(|(patterns, _)| patterns.matches_text(&text) && (is_listed || patterns.0 != ["*"]))

@@ -19,7 +19,7 @@ use crate::validity::{Gap, GapKind, Validity};
 /// The prefix of the error for a message that the map does not apply to.
 pub const NO_FIELDS: &str = "the payload has none of the mapped fields";
 
-/// The error for a message that has a reading outside the `each` list, which the map does not read.
+/// The error message for a payload that has a reading outside the `each` list. The map does not read such a reading.
 pub const NOT_READ: &str = "the reading beside the list of `each` is not read: name the list in `history` to read both";
 
 /// The placeholder in `reported` for a property name that is taken from a level of the MQTT topic.
@@ -194,7 +194,7 @@ impl ValueMap {
         Ok(Self { reported, except, time: Some(time), each: Some(each), ..self.clone() })
     }
 
-    /// Stops reading the history list if `other`, a map of the same messages, reads that list with `each`.
+    /// Disables this map's `history` if `other`, a map for the same messages, already reads the same list with `each`.
     pub fn leave_history_to(&mut self, other: &Self) {
         self.history.take_if(|history| history.each == other.each);
     }
@@ -296,8 +296,8 @@ impl ValueMap {
         beside.values.iter().any(|(name, value)| value.is_number() && is_reading(name))
     }
 
-    /// Reads all readings of a payload: oldest first, and stored readings before the live reading. `check` refuses a
-    /// live reading that the map does not apply to.
+    /// Reads all readings of a payload, oldest first. A message's past readings (its `history` list) precede its live
+    /// reading. `check` refuses a live reading that the map does not apply to.
     pub fn samples(
         &self,
         payload: &Value,
@@ -327,8 +327,8 @@ impl ValueMap {
         samples
     }
 
-    /// The message's list of past readings, if any. A list is an ordinary value instead if it has no objects, or if it
-    /// has no timestamps and the map reports `*`.
+    /// The message's list of past readings, if any. The list is treated as an ordinary value instead if it contains no
+    /// objects, or if its items have no timestamps and the map's `reported` has the wildcard `*`.
     fn history_in<'a>(&self, message: &'a Value) -> Option<&'a Vec<Value>> {
         let history = self.history.as_ref()?;
         let is_reading =
@@ -368,7 +368,7 @@ impl ValueMap {
         Ok(Sample { time: self.time_of(item), ..self.sample_of(found) })
     }
 
-    /// Checks and converts raw values, by property.
+    /// Validates and converts raw values, given as pairs of property name and value, into a sample.
     pub fn sample_of(&self, found: Vec<(String, &Value)>) -> Sample {
         let mut sample = Sample::default();
         for (name, value) in found {

@@ -10,7 +10,7 @@ use crate::token::FieldPathSegment;
 pub enum QueriedCollection {
     /// `devices`: the twins.
     Devices,
-    /// `devices.modules`: always empty, since devices have no modules here.
+    /// `devices.modules`: always empty, since Twinmesh does not support modules.
     Modules,
     /// `devices.jobs`: one row for each device of each job.
     Jobs,
@@ -29,8 +29,8 @@ pub enum TwinField {
     Gateway,
     /// Name of the cell that stores the twin.
     Cell,
-    /// `Connected` or `Disconnected`. `Unknown` if only the cell's leader knows the state, and another node reads the
-    /// twin.
+    /// `Connected` or `Disconnected`. `Unknown` if the twin is read on a node other than the cell's leader, and only
+    /// the leader knows the state.
     ConnectionState,
     /// A part of the availability that the gateway has declared; missing if the gateway has not declared that part.
     Availability(AvailabilityField),
@@ -119,7 +119,7 @@ pub enum SectionPart {
     ChangedBy(Path),
 }
 
-/// Members of Azure's twin documents that twins here lack. Queries may name them, and they evaluate as missing.
+/// Members of Azure's twin documents that Twinmesh's twins lack. Queries may name them, and they evaluate as missing.
 const MISSING: [&str; 10] = [
     "configurations",
     "connectionStateUpdatedTime",

@@ -24,7 +24,7 @@ const GROUP_BYTES: usize = 160;
 pub struct GroupAggregator<'q> {
     pub(crate) query: &'q ParsedQuery,
     pub(crate) items: &'q [SelectItem],
-    /// The groups by their `GROUP BY` values, encoded so that equal values have equal bytes.
+    /// The groups, keyed by their `GROUP BY` values. The keys are encoded so that equal values have equal bytes.
     pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
     pub(crate) budget: ByteBudget,
     key: Vec<u8>,
@@ -96,7 +96,8 @@ impl<'q> GroupAggregator<'q> {
     /// Adds a twin to its group.
     ///
     /// # Errors
-    /// The outer error comes from reading the record. The inner error means that the groups are too many or too large.
+    /// The outer error comes from reading the record. The inner error means that there are too many groups, or that
+    /// they are too large.
     pub fn add<R: FieldSource>(&mut self, record: &R) -> Result<Result<(), QueryResultError>, R::Error> {
         let mut reading = FieldCache::new(record, &self.query.fields);
         self.key.clear();

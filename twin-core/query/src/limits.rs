@@ -2,12 +2,13 @@
 
 /// Longest query, in characters. This is Azure IoT Hub's limit.
 pub const QUERY_CHARACTERS_MAX: usize = 8192;
-/// Deepest nesting of parentheses and `NOT`, which bounds the stack. Real queries stay below ten.
+/// Maximum nesting depth of parentheses and `NOT`. Bounds the parser's recursion. Real queries nest fewer than ten
+/// levels.
 pub const NESTING_MAX: usize = 64;
 /// Maximum number of distinct fields in a query. Each is looked up once per twin. Azure's own tools use at most nine
 /// fields in a query.
 pub const FIELDS_MAX: usize = 64;
-/// Largest `TOP`.
+/// Maximum number of rows that a `TOP` clause may request.
 pub const TOP_MAX: usize = 10_000;
 /// Maximum number of groups in a result.
 pub const GROUPS_MAX: usize = 10_000;

@@ -23,7 +23,7 @@ struct QueryParser {
     depth: usize,
 }
 
-/// SQL keywords that are not supported, and get a specific error.
+/// Unsupported SQL keywords, for which the parser gives a specific error message.
 const CLAUSES: [&str; 6] = ["JOIN", "HAVING", "LIMIT", "OFFSET", "UNION", "DISTINCT"];
 
 pub(crate) fn query(text: &str) -> Result<ParsedQuery, QueryParseError> {

@@ -13,7 +13,7 @@ use crate::group::{AggregateGroup, AggregateState, GroupAggregator, put};
 use crate::query::{AggregateFunction, ColumnSource};
 use crate::size::value_bytes;
 
-/// A value that may be missing, which is not the same as null.
+/// A value that may be missing. A missing value is distinct from null.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct OptionalValue(Vec<Value>);
 

@@ -84,7 +84,7 @@ impl ParsedQuery {
     /// Parses a query.
     ///
     /// # Errors
-    /// The first mistake or unsupported construct, with its position.
+    /// Returns the first invalid or unsupported construct, with its position.
     pub fn parse(text: &str) -> Result<Self, QueryParseError> {
         parse::query(text)
     }

@@ -2,12 +2,13 @@
 
 use crate::token::{PositionedToken, QueryToken, tokens};
 
-/// Maximum number of suggested conditions that change only one constant. The caller needs a scan to try each
-/// suggestion.
+/// Maximum number of suggested conditions that change only one constant. Limited because the caller runs a scan to try
+/// each suggestion.
 const SINGLE_CHANGES_MAX: usize = 3;
 
-/// Variants of a condition in which numbers are quoted, and quoted numbers and booleans are unquoted. The first variant
-/// changes all constants, and the others change one each.
+/// Returns variants of a condition with the types of its constants changed: numbers become strings, and quoted numbers
+/// and booleans lose their quotes. The first variant changes all such constants, and each other variant changes a
+/// single constant.
 pub fn retyped_conditions(condition: &str) -> Vec<String> {
     let characters: Vec<char> = condition.chars().collect();
     let source = |from: usize, to: usize| characters[from..to].iter().collect::<String>();

@@ -25,7 +25,7 @@ impl ByteBudget {
     /// Counts bytes that are about to be allocated.
     ///
     /// # Errors
-    /// [`QueryResultError::Bytes`] beyond [`ANSWER_BYTES_MAX`].
+    /// [`QueryResultError::Bytes`] if the total exceeds [`ANSWER_BYTES_MAX`].
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), QueryResultError> {
         self.used = self.used.saturating_add(bytes);
         if self.used > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) }

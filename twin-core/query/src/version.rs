@@ -26,7 +26,8 @@ impl<'a> SoftwareVersion<'a> {
         (numbers.split('.').all(is_number) && prerelease != Some("")).then_some(Self { numbers, prerelease })
     }
 
-    /// Orders as Semantic Versioning does, except that missing numbers count as 0 and `rc10` follows `rc9`.
+    /// Compares two versions by Semantic Versioning's rules, except that missing numbers count as 0, and `rc10` sorts
+    /// after `rc9`.
     pub(crate) fn compare(self, other: Self) -> Ordering {
         let count = self.numbers.split('.').count().max(other.numbers.split('.').count());
         let numbers = |version: Self| version.numbers.split('.').chain(repeat("0")).take(count).map(sort_key);
@@ -77,8 +78,8 @@ fn any_comparison(condition: &str, test: fn(&QueryCondition, &[TwinField]) -> bo
     false
 }
 
-/// Whether a comparison orders texts that look like versions: one side is a dotted version constant, or a property
-/// whose path suggests a version.
+/// Whether the condition is an ordering comparison of strings that look like versions: one side is either a dotted
+/// version constant, or a property whose path suggests a version.
 fn orders_versions_as_text(condition: &QueryCondition, fields: &[TwinField]) -> bool {
     let QueryCondition::Compare { left, comparison, right } = condition else { return false };
     let suggests_version = |operand: &Operand| match operand {
@@ -101,7 +102,7 @@ fn orders_versions_as_text(condition: &QueryCondition, fields: &[TwinField]) -> 
         && [left, right].into_iter().any(suggests_version)
 }
 
-/// Orders two versions as `VERSION()` does. `None`: one of the texts is not a version.
+/// Compares two versions as `VERSION()` does. Returns `None` if either text is not a version.
 pub fn order_versions(one: &str, other: &str) -> Option<Ordering> {
     Some(SoftwareVersion::parse(one)?.compare(SoftwareVersion::parse(other)?))
 }

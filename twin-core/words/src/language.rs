@@ -17,7 +17,7 @@ static CATALOGUES: LazyLock<[Value; 4]> = LazyLock::new(|| {
     })
 });
 
-/// A language with a catalogue. The default is English.
+/// A language that has a translation catalogue. The default is English.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Language(usize);
 
@@ -68,7 +68,7 @@ impl Language {
     /// Formats a number without thousands separators. If `decimals` is `None`, uses up to six decimals.
     pub fn number(self, number: f64, decimals: Option<u8>) -> String {
         let digits = decimals.unwrap_or(6);
-        // Halves round away from zero, as in browsers. Adding zero removes the sign of -0.
+        // Round half away from zero, as browsers do. Adding zero removes the sign of -0.
         let scale = 10_f64.powi(digits.into());
         let text = format!("{:.*}", usize::from(digits), (number * scale).round() / scale + 0.0);
         let text = if decimals.is_some() { &text } else { text.trim_end_matches('0').trim_end_matches('.') };

@@ -5,7 +5,7 @@
 //! sentences. The English catalogue has only these ids and the sentences with plural forms. English keys keep the code
 //! readable, and a test detects missing and unused keys.
 //!
-//! The other catalogues are machine-translated, and not reviewed.
+//! The catalogues for languages other than English are machine-translated, and have not been reviewed.
 
 mod language;
 #[cfg(test)]

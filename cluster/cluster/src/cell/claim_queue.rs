@@ -72,7 +72,7 @@ impl ClaimQueue {
         !std::mem::replace(&mut state.is_requesting, true)
     }
 
-    /// Whether the twin's first queued command comes from a caller who is limited to one site.
+    /// Whether the twin's first queued command may create the twin for a caller who is limited to one site.
     pub(crate) fn is_for_one_site(&self, twin: &TwinId) -> bool {
         let state = self.0.lock();
         state.given.get(twin).and_then(VecDeque::front).is_some_and(|given| given.command.creates_for_site().is_some())

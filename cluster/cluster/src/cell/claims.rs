@@ -87,7 +87,8 @@ impl CellHandle {
     /// explicitly named site, since that site may take over the id.
     pub(crate) fn check_claim(&self, twin: &TwinId, command: &mut TwinCommand) -> Result<(), Refusal> {
         let registry = &self.node.registry;
-        // A caller who is limited to a site of this cell has no twins in other cells, and must not learn of any.
+        // A caller who is limited to a site of this cell has no twins in other cells, and must not learn that such
+        // twins exist.
         if !registry.has_further_cells() || matches!(command, TwinCommand::InSite { .. }) {
             return Ok(());
         }
@@ -105,7 +106,7 @@ impl CellHandle {
         }
     }
 
-    /// Whether the first cell may run a command that can create the twin without first asking the cell of the site that
+    /// Whether the first cell can run a twin-creating command right away. If not, it must first ask the cell whose site
     /// has claimed the id.
     fn may_create_without_claim(&self, twin: &TwinId, command: &TwinCommand) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
@@ -203,7 +204,8 @@ impl CellHandle {
         }
     }
 
-    /// Submits a command that may create a twin under its site's claim. Returns the command if the claim is void.
+    /// Submits a twin-creating command under the claim that the twin's site holds. If the claim is void, returns the
+    /// command to the caller instead.
     fn submit_under_claim(
         &self,
         twin: &TwinId,
@@ -338,8 +340,8 @@ impl CellHandle {
 
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
-        // Ids that sites of further cells have claimed: the index in `wanted`, the site with the claim, and that site's
-        // epoch (`None` if the site is moving).
+        // Requested ids that are already claimed by a site in a further cell. Each entry holds the id's index in
+        // `wanted`, that site, and the site's epoch (`None` if the site is moving).
         let mut passing: Vec<(usize, SiteId, Option<u64>)> = Vec::new();
 
         for (at, (twin, site)) in wanted.iter().enumerate() {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Plain counters, shared by all tasks.
+/// Atomic counters, shared by all tasks.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterCounters {
     /// Grains started.
@@ -11,7 +11,7 @@ pub(crate) struct ClusterCounters {
     pub(crate) passivations: AtomicU64,
     /// Commands submitted to grains.
     pub(crate) commands: AtomicU64,
-    /// Commands refused because a budget was exhausted.
+    /// Commands refused because an admission budget was exhausted.
     pub(crate) commands_busy: AtomicU64,
     /// Submissions with alarms that were refused because even the alarms' reserved budget was exhausted.
     pub(crate) alarms_busy: AtomicU64,

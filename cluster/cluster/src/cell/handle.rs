@@ -56,7 +56,7 @@ thread_safe! {
         pub(crate) waiting_for_claims: ClaimQueue,
         /// Serializes the read-modify-write changes of sites' device lists.
         pub(crate) listing_devices: tokio::sync::Mutex<()>,
-        /// Serializes the batches of repeated attaches that are confirmed from stored rows, so that this work uses at
+        /// Serializes the batches that confirm repeated device attaches from stored rows, so that this work uses at
         /// most one CPU core.
         pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
         pub(crate) transfer_locks: TransferLocks,
@@ -139,8 +139,8 @@ impl CellHandle {
         self.group.lock().as_ref().map(RaftGroup::raft).ok_or_else(owner_changed)
     }
 
-    /// The fencing token of this leadership for the site's twins: site epoch, lineage and Raft term. Responses and
-    /// downlink messages carry the token, so that receivers can refuse messages from an earlier leader.
+    /// This leader's fencing token for the site's twins: site epoch, lineage and Raft term. Responses and downlink
+    /// messages carry the token, so that receivers can refuse messages from an earlier leader.
     pub(crate) fn owner_order(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         let row = self.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         Ok(OwnerOrder { site_epoch: row.epoch, lineage: self.registry().lineage(), term: self.store.term() })

@@ -19,10 +19,11 @@ impl CellHandle {
     /// [`Refusal::NotFound`], or a retryable refusal if another node leads or the twin's site is moving between cells.
     pub async fn history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
         self.store.confirm_committed().await?;
-        // A caller who is limited to one site must not learn about twin ids in other cells.
+        // For a missing twin, check only the site that the caller is limited to, if any. Such a caller must not learn
+        // about twin ids in other cells.
         let closed = |site: Option<&SiteId>| self.directory.closed_to(twin, site.or(limit)).map_or(Ok(()), Err);
-        // Check whether the site is closed before the read as well as after it: a site that is moving in may still lack
-        // the twin during the read, and yet be open by the time of the second check.
+        // Check both before and after the read that the site accepts commands. During the read, a site that is moving
+        // in may still lack the twin, and yet its move may have finished by the second check.
         let closed_before = closed(None);
         let found = self.stored_history(twin, limit).await?;
         closed(found.as_ref().map(|(site, _)| site))?;

@@ -66,7 +66,7 @@ impl GroupHosts {
         let _ = self.next.set(Box::new(next));
     }
 
-    /// Ends everything left from a previous leadership: gateways must reconnect, observers are reset, and open method
+    /// Cleans up after this node's previous leadership: gateways must reconnect, observers are reset, and open method
     /// calls get an unknown outcome.
     fn end_previous_leadership(&self) {
         self.observers.reset_streams();
@@ -85,8 +85,8 @@ impl LeadershipHooks for GroupHosts {
             self.end_previous_leadership();
         }
         if let Err(refusal) = self.directory.load_sealed_sites() {
-            // Without the list of sealed sites, a moving site could be changed in two cells. So the cell does not start
-            // serving.
+            // Do not start serving without the list of sealed sites, since a moving site could then be modified in two
+            // cells.
             tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
             return;
         }

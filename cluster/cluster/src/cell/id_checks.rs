@@ -34,7 +34,8 @@ use crate::limits::RETRY_CELL_MS;
 use crate::node::{NodeHandle, member_request};
 use crate::registry::directory::CellDirectory;
 
-/// The kind of check that a cell's leader is asked to run on twin ids. Each id comes with the site that wants it.
+/// The kind of check that a cell's leader is asked to run on twin ids. Each id is paired with the site that wants to
+/// create the twin.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum IdCheck {
     /// Checks whether the id is reserved for another site. Sent to the cell that holds the id.
@@ -71,7 +72,8 @@ fn is_reserved(directory: &CellDirectory, twin: &TwinId, site: &SiteId) -> Resul
         Some(home) => Err(Refusal::OtherSite { site: home.site }),
         None => {
             let is_reserved = directory.is_reserved_against(twin, site, None)?;
-            // The twin's home row may be missing only because its site is moving, so refuse during a move.
+            // Refuse if the twin's site is moving, since the move could be the only reason that the twin's home row is
+            // missing.
             directory.closed_to(twin, None).map_or(Ok(is_reserved), Err)
         }
     }
@@ -94,8 +96,8 @@ async fn ask(
     if results.len() == count { Ok(results) } else { Err(owner_changed()) }
 }
 
-/// Refuses to let `site` create a twin whose id a device list or a template assigns to another site, unless the id is
-/// also on the device list of `site`.
+/// Returns a refusal if a device list or a template assigns the twin's id to a site other than `site`. The check passes
+/// if the id is also on the device list of `site`.
 pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
     if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin)? {
         return Ok(());
@@ -120,8 +122,8 @@ pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId
 #[boxed_future]
 async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     let asked = Box::pin(ask(local, cell, IdCheck::Listed, vec![(twin.clone(), site.clone())]));
-    // Ask even a cell that already seems down: it may only be cut off from this node, and reachable through the other
-    // nodes.
+    // Ask the cell even if it already seems to be down: it may only be partitioned from this node, and still be
+    // reachable through other nodes.
     let results = if local.node().is_cell_down(cell) {
         Some(asked.await)
     } else {
@@ -160,7 +162,7 @@ impl Unclaimable {
     }
 }
 
-/// Removes from `wanted` the ids that a caller limited to one site may not claim, and returns them with the reasons.
+/// Removes from `wanted` the ids that a site-limited caller may not claim, and returns each removed id with the reason.
 pub(super) async fn take_unclaimable(
     local: &CellHandle,
     wanted: &mut Vec<(TwinId, SiteId)>,
@@ -178,7 +180,8 @@ pub(super) async fn take_unclaimable(
     for (holder, ids) in by_holder {
         let results = match ask(local, holder, IdCheck::Reserved, ids.clone()).await {
             Ok(results) => results,
-            // Earlier releases store no reservations, and new devices must not be blocked until an upgrade completes.
+            // A leader on an earlier release stores no reservations. Skip the check, so that new devices are not
+            // blocked until the upgrade completes.
             Err(Refusal::Invalid { .. }) => continue,
             Err(refusal) => vec![Err(refusal); ids.len()],
         };

@@ -28,7 +28,7 @@ pub struct MethodCall {
     pub payload: Payload,
     /// How long the device has to answer.
     pub timeout: Duration,
-    /// A signal that is cancelled once the call has been sent to the gateway. From then on, the caller can drop any
+    /// A token that is cancelled to signal that the call has been sent to the gateway. The caller can then drop any
     /// data that it kept for a retry.
     pub sent: CancellationToken,
     /// The only site whose devices the caller may reach; `None` if the caller may reach all sites.
@@ -48,8 +48,8 @@ impl MethodCall {
 }
 
 impl CellHandle {
-    /// Calls a method of a device, at most once. The call's number is committed before it is sent, and the call is
-    /// never retried.
+    /// Calls a method of a device, at most once. The call's number is committed before the call is sent, and the call
+    /// is never retried.
     pub async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
         ClusterCounters::count(&self.counters.method_calls);
         match self.call(twin, self.confine(call.command(), call.site_limit.as_ref())?, call.payload.len()).await? {
@@ -109,8 +109,8 @@ impl CellHandle {
         once: KeyedChange,
     ) -> Result<IdempotentCallAnswer, Refusal> {
         if call.site_limit.is_some() {
-            // Joining an in-flight call bypasses the twin, which enforces the site limit. So check the limit with a
-            // read first.
+            // Joining an in-flight call bypasses the twin's grain, where the caller's site limit is enforced. So check
+            // the limit first, by sending the grain a read command.
             self.call(twin, self.confine(TwinCommand::ReadAlarms, call.site_limit.as_ref())?, 0).await?;
         }
 

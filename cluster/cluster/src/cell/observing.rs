@@ -24,8 +24,8 @@ impl CellHandle {
         self.sessions.serves(gateway, twin)
     }
 
-    /// Subscribes to all committed events, from now on or after the given event id. The first observer waits for a
-    /// commit, which turns on event storage.
+    /// Subscribes to all committed events, from now on or after the given event id. The first subscription waits for
+    /// the commit that enables event storage.
     pub async fn observe(&self, after: Option<Result<EventId, StreamResetReason>>) -> EventSubscription {
         self.observe_with(&ReportSelection::All, after).await
     }
@@ -71,7 +71,7 @@ impl CellHandle {
         self.observers.followers().follow(twin)
     }
 
-    /// Sums up the status reported by the gateways with sessions here.
+    /// Summarizes the status reported by the gateways that have sessions with this cell on this node.
     pub fn gateways_summary(&self) -> GatewaysSummary {
         self.sessions.summary()
     }

@@ -41,13 +41,13 @@ impl CellHandle {
         self.node.membership.overview((self.id, &self.raft()?), leads, self.gateways_summary())
     }
 
-    /// This node's current role in the cluster.
+    /// This node's current role in the cell.
     pub fn role(&self) -> NodeRole {
         self.route.role()
     }
 
-    /// Whether this node or the leader could answer a request now. A standby probes the leader, and may wait as long as
-    /// a forwarded request would.
+    /// Whether this node or the leader could answer a request now. On a standby, this probes the leader, and may block
+    /// for as long as a forwarded request would.
     pub async fn answers(&self) -> bool {
         let Ok(raft) = self.raft() else { return false };
         self.is_ready() || !self.role().is_active() && self.route.reaches_leader(&raft).await
@@ -125,7 +125,7 @@ impl CellHandle {
         self.until_leading().await;
     }
 
-    /// Resolves once this node accepts writes as the leader, or as soon as it is not the active node.
+    /// Resolves once this node either accepts writes as the cell's leader, or is no longer the active node.
     pub async fn ready_or_standby(&self) {
         let mut roles = self.roles();
         tokio::select! {

@@ -17,7 +17,7 @@ pub struct ClusterStats {
     pub passivations: u64,
     /// Commands submitted to grains.
     pub commands: u64,
-    /// Commands refused because a budget was exhausted.
+    /// Commands refused because an admission budget was exhausted.
     pub commands_busy: u64,
     /// Submissions with alarms that were refused because the alarms' budget was exhausted.
     pub alarms_busy: u64,

@@ -1,12 +1,12 @@
 //! Lets a backup pause transfers between sites, so that the backup finds each device and message in exactly one place.
 //!
 //! A **transfer** is the move or replacement of a device, or the delivery of a message to another site. It takes
-//! several commits, often in two cells. The leader that drives a transfer holds a permit from its first read to its
-//! last commit.
+//! several commits, often in two cells. The leader that drives a transfer holds a permit from the transfer's first read
+//! to its last commit.
 //!
 //! Transfers pause only while the backup takes its snapshots: a pause for the whole download would stop messages for
-//! minutes. While a cell's leader runs an earlier release that cannot pause transfers, a backup may miss or duplicate
-//! the devices and messages that pass between cells.
+//! minutes. If a cell's leader runs an earlier release that cannot pause transfers, a backup may miss or duplicate the
+//! devices and messages that pass between cells.
 
 use std::sync::Arc;
 

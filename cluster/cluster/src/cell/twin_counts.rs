@@ -1,4 +1,4 @@
-//! Counts the twins of each site, and those with unapplied desired values or faults.
+//! Counts each site's twins, in total and by condition, such as unapplied desired values or faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub struct SiteCounts {
     pub unapplied: u64,
     /// Twins with a desired value that has been unapplied for longer than [`LATE_AFTER`].
     pub late: u64,
-    /// When the oldest late value was set, and the twin that has this value; `None` if no twin is late.
+    /// The oldest late desired value: when it was set, and its twin. `None` if no twin is late.
     pub latest: Option<(WallTime, TwinId)>,
     /// Twins whose device has rejected a desired value.
     pub rejected: u64,
@@ -57,11 +57,11 @@ pub struct SiteCounts {
     pub mqtt_lost: Vec<(TwinId, AttachmentNo, StoredAvailability)>,
     /// The twins whose devices now report under another id; `None` if there are no such twins.
     pub renamed: Option<FaultCount>,
-    /// The devices that are declared offline, grouped by their shared cause. The empty key collects the devices with an
-    /// individual fault, and any causes beyond the first [`OFFLINE_CAUSES_MAX`].
+    /// The devices that are declared offline, grouped by the cause that they share. The empty key collects the devices
+    /// with an individual fault, and the devices whose cause is not among the first [`OFFLINE_CAUSES_MAX`] causes.
     pub offline: BTreeMap<String, FaultCount>,
-    /// Devices that have been heard from and are not declared offline, but that are disconnected or whose gateway is
-    /// disconnected. Excludes devices whose messages arrive without a connection of their own.
+    /// Devices that are disconnected, or whose gateway is, but that are not declared offline. Excludes devices that
+    /// have never been heard from, and devices whose messages arrive without a connection of their own.
     pub disconnected: u64,
     /// The devices that are not declared offline, but have a fault that leaves some of their values unknown, such as a
     /// broken sensor.
@@ -154,13 +154,13 @@ fn before(now: WallTime, span: Duration) -> WallTime {
 
 type CountsBySite = BTreeMap<SiteId, SiteCounts>;
 
-/// A function that adds one page of rows, starting after the given key, to the counts. Returns the key to continue
-/// after, if there are more rows.
+/// A function that counts one page of rows, starting after the given key, and adds the result to the totals. Returns
+/// the cursor of the next page, if there are more rows.
 type CountPage = fn(&CellHandle, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
 
 impl CellHandle {
     /// Counts the twins of each non-empty site in the local replica. The count is throttled, and so is slow with many
-    /// twins: it sleeps [`COUNT_PAUSE_TIMES`] times as long as it reads.
+    /// twins: after each read, it sleeps for [`COUNT_PAUSE_TIMES`] times the duration of that read.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`] if rows cannot be read.
@@ -260,7 +260,7 @@ fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, 
     Ok(())
 }
 
-/// Finds the twins in a page of head rows whose home row is missing or unreadable.
+/// Scans a page of head rows for twins whose home row is missing or unreadable.
 fn find_twins_without_home(
     cell: &CellHandle,
     counts: &mut CountsBySite,
@@ -275,7 +275,7 @@ fn find_twins_without_home(
     Ok(page.next)
 }
 
-/// Finds the twins in a page of home rows whose head row is missing, unreadable or of another incarnation.
+/// Scans a page of home rows for twins whose head row is missing, unreadable or from another incarnation.
 fn find_twins_without_head(
     cell: &CellHandle,
     counts: &mut CountsBySite,

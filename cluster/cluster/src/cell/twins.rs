@@ -106,8 +106,8 @@ impl CellHandle {
         self.store.transact(confined, &read, bytes).await
     }
 
-    /// Limits a command to `site`, if one is given, so that twins of other sites are treated as missing. The twin
-    /// checks the limit in the command's own turn.
+    /// Restricts a command to `site`, if one is given, so that twins of other sites are treated as missing. The twin's
+    /// grain checks the restriction in the same turn that runs the command.
     ///
     /// # Errors
     /// The site is not in this cell now, so the cell cannot tell which twins the site has.
@@ -136,9 +136,9 @@ impl CellHandle {
         self.dispatch_all(batch);
     }
 
-    /// If the command names a site to create its twin in, holds that site's gate until the command is answered, so that
-    /// a deletion or move of the site waits for the command. Returns `None` if the site accepts no new twins; the
-    /// refusal is then sent through `reply`.
+    /// If the command names the site in which to create its twin, holds that site's gate until the command is answered,
+    /// so that a deletion or move of the site waits for the command. Returns `None` if the site accepts no new twins;
+    /// the refusal is then sent through `reply`.
     fn enter_site_gate(&self, command: &TwinCommand, reply: ReplyHandle) -> Option<ReplyHandle> {
         let Some(site) = command.names_site() else { return Some(reply) };
         let entered = self.gates.enter(site).and_then(|inside| Ok((inside, self.directory.lead()?)));

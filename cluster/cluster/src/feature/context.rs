@@ -97,12 +97,12 @@ impl FeatureContext {
         self.cell.role().is_active()
     }
 
-    /// The current leadership, through which rows are committed. Refused if this node does not lead the cell.
+    /// The leader handle, through which rows are committed. Refused if this node does not lead the cell.
     pub fn lead(&self) -> Result<LeaderHandle, Refusal> {
         self.cell.directory.lead()
     }
 
-    /// Returns the current leadership's hook of type `H`. Refused if this node does not lead the cell.
+    /// Returns the hook of type `H` for the current leader epoch. Refused if this node does not lead the cell.
     pub fn hook<H: CellHook>(&self) -> Result<Arc<H>, Refusal> {
         let hooks = self.cell.store.hooks();
         let hook = hooks.iter().find_map(|hook| (Arc::clone(hook) as Arc<dyn Any + Send + Sync>).downcast().ok());
@@ -114,8 +114,8 @@ impl FeatureContext {
         self.cell.node.options.features.settings()
     }
 
-    /// In-memory state of this cell on this node, for code that does not implement [`Feature`]. There is one instance
-    /// per type.
+    /// Returns the in-memory state of type `S` for this cell on this node, for use by code that does not implement
+    /// [`Feature`]. There is one instance per type.
     pub fn cache<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
         self.cell.features.under(TypeId::of::<S>())
     }
@@ -125,7 +125,7 @@ impl FeatureContext {
         &self.cell.node.options.grain_memory
     }
 
-    /// Sleeps. Returns `false` early if the cell stops on this node.
+    /// Sleeps for `pause`. Returns `false` early if this node's replica of the cell stops.
     pub async fn pause(&self, pause: Duration) -> bool {
         self.cell.pause(pause).await
     }
@@ -149,8 +149,8 @@ impl FeatureContext {
         Ok(self.cell.node.registry.node_table().node_lacking(feature)?.is_none())
     }
 
-    /// Checks that all nodes support a feature; call this before writing the feature's rows. If the feature is
-    /// announced by name, also records its first use in the registry.
+    /// Checks that all nodes support a feature; call this before writing the feature's rows. If nodes announce the
+    /// feature by name rather than by a format number, also records the feature's first use in the registry.
     #[boxed_future]
     pub async fn require(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
         self.cell.registry().require_feature(feature).await
@@ -169,7 +169,8 @@ impl FeatureContext {
         self.cell.store.reader()
     }
 
-    /// Resolves once everything that was committed before the call can be read here. Refused if another node leads.
+    /// A read barrier: resolves once this node can read everything that was committed before the call. Refused if
+    /// another node leads the cell.
     pub async fn confirm_committed(&self) -> Result<(), Refusal> {
         self.cell.committed_before().await
     }
@@ -189,7 +190,7 @@ impl FeatureContext {
 
 /// Methods for twins and devices.
 impl FeatureContext {
-    /// Submits commands to existing twins. The commands are refused if the leadership `lead` has ended.
+    /// Submits commands to existing twins. The commands are refused if the leader epoch of `lead` has ended.
     pub fn submit_all(&self, lead: &LeaderHandle, commands: Vec<SubmittedMessage>) {
         self.cell.store.submit_all_under(lead, commands);
     }
@@ -270,7 +271,8 @@ impl FeatureContext {
         self.cell.directory.open_site(site).map(drop)
     }
 
-    /// Waits for the writes that features began before the site was sealed or marked for deletion.
+    /// Waits for the features to finish any writes to the site that began before the site was sealed or marked for
+    /// deletion.
     pub(crate) async fn settle_features(&self, site: &SiteId) {
         self.cell.store.hooks().iter().for_each(|hook| hook.settle());
         for hooks in self.cell.node.options.features.iter() {
@@ -289,8 +291,8 @@ impl FeatureContext {
         self.cell.directory.sealed.check(site)?;
         let row = self.cell.directory.site(site)?;
         if row.is_none() && self.id() != FIRST_CELL && self.cell_of_site(site)? != Some(self.id()) {
-            // The local registry replica does not place the site here, and may be stale. So the site cannot be reported
-            // as deleted.
+            // Do not report the site as deleted: the local registry replica does not place the site in this cell, but
+            // that replica may be stale.
             return Err(in_another_cell(format_args!("site {site}")));
         }
         Ok(row.map(|row| row.epoch))

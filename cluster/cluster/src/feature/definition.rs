@@ -33,7 +33,7 @@ pub trait Feature: Sized + Send + 'static {
     /// The cluster feature (a capability flag) that a node announces if it includes this `Feature`. The feature's [row
     /// types](RowType) refer to this flag.
     const CLUSTER_FEATURE: ClusterFeature;
-    /// Further cluster features that nodes announce for extensions of this `Feature` in later releases.
+    /// Additional cluster features that nodes announce, for capabilities that later releases added to this `Feature`.
     const ADDED_FEATURES: &'static [ClusterFeature] = &[];
     /// The name that identifies [`Self::Request`] on the wire between nodes. Must be unique, and must never change.
     const REQUEST_NAME: &'static str;
@@ -57,8 +57,8 @@ pub trait Feature: Sized + Send + 'static {
     /// Runs on every node, in the first cell, whether the node leads or not. The future is dropped when the node stops.
     async fn run_on_node(self) {}
 
-    /// Creates the feature's hook for a new leadership. Hooks run in the order in which their features were added. An
-    /// error keeps the cell from serving.
+    /// Creates the feature's hook each time this node becomes the cell's leader. Hooks run in the order in which their
+    /// features were added. An error keeps the cell from serving.
     fn hook(_context: &HookContext, _lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
         Ok(None)
     }
@@ -86,7 +86,8 @@ pub trait Feature: Sized + Send + 'static {
         Ok(())
     }
 
-    /// Converts one of the feature's rows for a restored or recovered cluster, in which all versions are raised.
+    /// Converts one of the feature's rows during a restore or recovery, which raises all version numbers in the
+    /// cluster.
     fn restore_row(_row_type: &RowType, value: Bytes, _raise: CounterRaise) -> Result<Bytes, RowError> {
         Ok(value)
     }
@@ -172,7 +173,8 @@ impl Features {
         names
     }
 
-    /// The supported cluster features: those of all registered `Feature`s, plus the core's own named cluster features.
+    /// The supported cluster features: the flags of all registered `Feature`s, plus the named flags that the core
+    /// itself implements.
     pub(crate) fn supported(&self) -> impl Iterator<Item = ClusterFeature> {
         self.iter().flat_map(|hooks| hooks.cluster_features.iter().copied()).chain([
             ClusterFeature::CELL_WITHIN,

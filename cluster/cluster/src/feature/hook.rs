@@ -20,7 +20,8 @@ use crate::cell::session_backend::AdmissionTerms;
 use crate::registry::directory::SiteRow;
 use crate::rows::decode;
 
-/// A [`TurnHook`] that stores its own rows. Each leadership of a cell creates a new instance before its first turn.
+/// A [`TurnHook`] that stores its own rows. A new instance is created each time a node becomes the cell's leader,
+/// before any turn runs.
 pub trait CellHook: TurnHook + Any {
     /// Converts the effects of a batch of turns to rows, and passes the rows to `commit`, which adds them to the same
     /// log entry as the twins' changes. To keep its rows in order, a hook can hold a lock across that call.
@@ -30,13 +31,14 @@ pub trait CellHook: TurnHook + Any {
     /// Checks whether the hook allows a back-office write that changes a twin from `before` to `after`.
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
 
-    /// The terms on which a device without a twin is admitted although its site's enrolment is `registered`; `None` if
-    /// the hook does not admit it.
+    /// The terms on which the hook admits a device that has no twin, even though the site's enrolment is `registered`;
+    /// `None` if the hook does not admit the device.
     fn admission(&self, _twin: &TwinId, _site: &SiteId) -> Option<AdmissionTerms> {
         None
     }
 
-    /// The other sites to which the hook would assign this id. The caller checks whether they exist.
+    /// The sites, other than `site`, to which the hook would assign this twin id. The caller checks whether these sites
+    /// exist.
     fn rival_sites(&self, _twin: &TwinId, _site: &SiteId) -> Vec<SiteId> {
         Vec::new()
     }
@@ -46,7 +48,7 @@ pub trait CellHook: TurnHook + Any {
         false
     }
 
-    /// Reloads the hook's settings from the local registry replica, without waiting for its next poll.
+    /// Reloads the hook's settings from the local registry replica now, instead of at the hook's next poll.
     fn follow_registry(&self) -> Result<(), Refusal> {
         Ok(())
     }
@@ -89,7 +91,7 @@ pub struct HookContext {
 impl HookContext {
     /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected. The
     /// time is `None` for the node's own MQTT gateway, and for a gateway that this node has not seen. In both cases the
-    /// state has not changed since this node became the leader.
+    /// connection state has not changed since this node became the leader.
     pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
         if self.mqtt_gateway.as_ref() == Some(&gateway.name) { (true, None) } else { self.sessions.connection(gateway) }
     }
@@ -112,7 +114,7 @@ impl HookContext {
         row.is_none_or(|row| decode::<GatewayRow>("gateway", &row).is_ok_and(|row| row.removed))
     }
 
-    /// Creates the hooks of a leadership.
+    /// Creates the features' hooks for a new leader epoch.
     pub(crate) fn hooks(&self, lead: &LeaderHandle) -> Result<CellHooks, Refusal> {
         let created = self.features.iter().filter_map(|feature| (feature.hook)(self, lead).transpose());
         let all: Arc<[_]> = created.collect::<Result<_, _>>()?;
@@ -120,7 +122,7 @@ impl HookContext {
     }
 }
 
-/// The hooks of one leadership, in the order of their features.
+/// The hooks of one leader epoch, in the order in which their features were added.
 #[derive(Clone, Default)]
 pub(crate) struct CellHooks {
     all: Arc<[Arc<dyn CellHook>]>,

@@ -1,8 +1,8 @@
 //! A feature's requests to the leader of a cell.
 //!
-//! On the wire, a request is a map with one entry: the key is the feature's request name, and the value is the cell id
-//! and the request. Serde encodes the variants of the core's own requests in the same way, so feature requests and core
-//! requests share one stream.
+//! On the wire, a request is a map with one entry: the key is the feature's request name, and the value is a pair of
+//! the cell id and the request. Serde encodes the variants of the core's own requests in the same way, so feature
+//! requests and core requests share one stream.
 
 use std::collections::BTreeMap;
 

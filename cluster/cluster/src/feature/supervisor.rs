@@ -60,7 +60,7 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
     }
 }
 
-/// Kills an actor and its children when it is dropped.
+/// Guard that kills an actor and its children on drop.
 struct KillOnDrop(ActorCell);
 
 impl Drop for KillOnDrop {

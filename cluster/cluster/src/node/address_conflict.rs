@@ -10,14 +10,14 @@ use super::handle::NodeHandle;
 /// Evidence that two clusters claim the same peer address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressConflict {
-    /// Nodes of another cluster connect to this node as if it were their member.
+    /// Nodes of another cluster connect to this node as if it were a member of their cluster.
     Callers {
         /// The callers' addresses.
         from: Vec<IpAddr>,
         /// Whether this node has no twins, which suggests that it lost its disk or was set up by mistake.
         is_empty: bool,
     },
-    /// A node of another cluster responds at the addresses of the members with these names.
+    /// Nodes of another cluster respond at the addresses of these members, listed by name.
     InPlaceOf(Vec<String>),
 }
 
@@ -76,7 +76,7 @@ impl NodeHandle {
     }
 
     /// Whether this node has no twins, and another cluster treats it as a member. In that case the node knows none of
-    /// that cluster's devices, and must not refuse them as unknown.
+    /// that cluster's devices, and must not refuse these devices as unknown.
     pub fn is_mistaken_for_member(&self) -> bool {
         matches!(self.address_conflict(), Some(AddressConflict::Callers { is_empty: true, .. }))
     }

@@ -1,16 +1,16 @@
 //! Deletes this node's replica of a cell after the node has left the cell's membership.
 //!
-//! The node keeps its replica id, and may become a member again. Its new, empty replica has then forgotten its votes
-//! and acknowledgements. Together with a voter that missed both membership changes, it could elect a leader that lacks
-//! committed entries. The node therefore keeps a **fence**: the id of a committed entry at which it was not a member.
-//! It obtains the fence from the cell's leader after the old replica has stopped.
+//! The node keeps its replica id, and may become a member again. Its new, empty replica then has no record of the old
+//! replica's votes and acknowledgements. Together with a voter that missed both membership changes, the new replica
+//! could elect a leader that lacks committed entries. The node therefore keeps a **fence**: the id of a committed entry
+//! at which the node was not a member. It obtains the fence from the cell's leader after the old replica has stopped.
 //!
-//! The leader's answer also proves that the old files may be deleted. The alternative, retaining the vote and last log
-//! id, would need state inside Raft; a fence does not.
+//! The leader's response also proves that the old files may be deleted. The alternative, retaining the vote and last
+//! log id, would need state inside Raft; a fence does not.
 //!
-//! **Invariant:** the new replica follows no leader of a term before the fence, and supports no candidate whose log
-//! ends before the fence, including itself. Every entry that the old replica helped to commit precedes the fence, and
-//! the old replica's votes count for no candidate whose log contains the fence.
+//! **Invariant:** the new replica follows no leader whose term precedes the fence, and votes for no candidate,
+//! including itself, whose log ends before the fence. Every entry that the old replica helped to commit precedes the
+//! fence, and the old replica's votes cannot elect a candidate whose log contains the fence.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -86,7 +86,7 @@ impl NodeHandle {
     }
 }
 
-/// Writes the term and the index twice, so that corruption can be detected.
+/// Writes a fence to its file. The term and index are stored twice, so that corruption can be detected.
 fn write_fence(path: &Path, fence: LogId) -> io::Result<()> {
     let partial = path.with_extension("partial");
     let mut file = File::create(&partial)?;

@@ -57,9 +57,9 @@ impl NodeHandle {
             }
 
             if !is_ready {
-                // A node that joined after the first further cell was created has not raised its storage format yet. If
-                // the cluster was recovered without this node, the node must start no cell, since it is about to be
-                // stopped.
+                // A node that joined after the first further cell was created has not raised its storage format yet.
+                // Check the lineage first: if the cluster was recovered without this node, the node is about to be
+                // stopped, and must not start any cell.
                 let is_lineage_valid = match &self.peers {
                     Some(peers) => check_lineage(peers, registry).await.is_ok(),
                     None => true,
@@ -140,7 +140,8 @@ impl NodeHandle {
         }
     }
 
-    /// Asks one voter, chosen round-robin by `turn`, for the leader of a cell that has no usable replica on this node.
+    /// Finds the leader of a cell that has no usable replica on this node, by asking one of the cell's voters. `turn`
+    /// selects the voter round-robin.
     async fn find_leader(&self, row: &CellRow, turn: usize) {
         let Some(voter) = row.voters.get(turn % row.voters.len().clamp(1, VOTERS_MAX)) else { return };
         let asked = timeout(CELLS_CHECK_INTERVAL, self.ask_node(*voter, member_request::Leader(row.cell)));

@@ -28,7 +28,7 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Writes a checkpoint, so that the local registry cannot be older after a restart than it is now.
+    /// Writes a checkpoint, so that a restart cannot roll the local registry back to an earlier state.
     pub(crate) async fn make_registry_durable(&self) -> Result<(), Refusal> {
         let checkpoint = self.storage.lock().as_ref().map(Storage::checkpoint).ok_or_else(owner_changed)?;
         let written = self.stop.run_until_cancelled(checkpoint).await;

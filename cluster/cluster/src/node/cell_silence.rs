@@ -11,8 +11,8 @@ use super::handle::NodeHandle;
 use crate::limits::{CELL_DOWN_AFTER, CELL_DOWN_CHECK_INTERVAL, CELLS_CHECK_INTERVAL, LEADER_ANSWER_GAP_MAX};
 
 impl NodeHandle {
-    /// Records whether a cell's leader responded. Silence is measured in missed checks rather than elapsed time,
-    /// because a node that was paused has learnt nothing during the pause.
+    /// Records whether a cell's leader responded. Silence is measured in missed checks rather than elapsed time, so
+    /// that a pause of this node does not count as silence of the leader.
     pub(super) fn note_leader_check(&self, cell: CellId, was_heard: bool) {
         let mut missed = self.missed_leader_checks.lock();
         if was_heard {

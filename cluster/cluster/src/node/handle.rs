@@ -51,8 +51,8 @@ thread_safe! {
         /// Whether this node knows of further cells, and so redirects gateways to their cell's leader.
         pub(crate) redirects_gateways: watch::Sender<bool>,
         pub(crate) granting: IdsBeingGranted,
-        /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites,
-        /// including those that this node has placed since.
+        /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites. The
+        /// numbers include sites that this node has placed since that count.
         pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
         /// Signals for the site moves that this node drives.
         pub(crate) moves: MoveSignals,
@@ -67,7 +67,7 @@ thread_safe! {
 /// The handle to this node: its lifecycle, its replicas of cells and its links to other nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeHandle {
-    /// Every node has a replica of the first cell, which holds the registry.
+    /// This node's replica of the first cell, which holds the registry and runs on every node.
     pub(crate) first: Arc<CellReplica>,
 }
 

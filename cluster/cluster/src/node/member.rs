@@ -1,4 +1,4 @@
-//! This node as a member of the cluster: its addresses, its health, and the handover of its leaderships.
+//! This node as a member of the cluster: its addresses, its health, and leadership transfers.
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
@@ -25,8 +25,8 @@ impl NodeHandle {
         handed_over
     }
 
-    /// Drains this node: it transfers its leaderships, and avoids leading until it stops, or for at most an hour. Fails
-    /// without effect if no other node can lead the first cell.
+    /// Drains this node: it hands over the cells that it leads, and avoids leading until it stops, for at most an hour.
+    /// Fails without effect if no other node can lead the first cell.
     pub async fn drain(&self) -> Result<(), NodeChangeError> {
         self.membership.drain(&self.first_cell().raft()?).await?;
 
@@ -43,7 +43,8 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Sends this node's drain state to the leaders of its further cells. Each leader chooses its own successor.
+    /// Sends this node's drain state to the leader of each further cell that it replicates, since each leader chooses
+    /// its own successor.
     async fn report_drain_to_further_cells(&self) {
         let parts: Vec<CellHandle> = self.further_cells.lock().values().cloned().collect();
         let report = async |part: &CellHandle| {
@@ -62,8 +63,8 @@ impl NodeHandle {
         }
     }
 
-    /// How long this node has led the first cell without a commit; `None` until that time is long enough to count as a
-    /// stall. Measured on Raft's threads, so it works even if the threads that commit are blocked.
+    /// How long this node has led the first cell without a commit; `None` unless that time is long enough to count as a
+    /// stall. Measured on Raft's threads, so it works even if the committer's threads are blocked.
     pub fn standstill(&self) -> Option<std::time::Duration> {
         *self.membership.standstill.lock()
     }
@@ -108,7 +109,7 @@ impl NodeHandle {
         self.peers.as_ref().is_some_and(PeerLinks::is_sending_snapshot)
     }
 
-    /// Returns a watch channel that holds a stop reason once the cluster has continued without this node.
+    /// Returns a watch channel that receives a stop reason once this node is no longer part of the cluster.
     pub fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.membership.given_up()
     }

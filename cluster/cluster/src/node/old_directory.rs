@@ -1,9 +1,10 @@
-//! Migrates data written by commit 9180401 or earlier, in which the directory was a separate Raft group, number 0. Its
-//! rows are copied into the first cell's group at the first start.
+//! Migrates data written by commit 9180401 or earlier, in which the directory was a separate Raft group, number 0. That
+//! group's rows are copied into the first cell's group at the first start.
 //!
 //! - Both groups must have a leader before the copy: after a crash, the directory's last changes exist only in its log.
-//! - The cluster row is copied last, and marks completion. A start without that row copies everything again. A start
-//!   with it copies nothing, since that would restore tokens that were revoked in the meantime.
+//! - The cluster row is copied last, and marks completion. If that row is missing at startup, everything is copied
+//!   again. If it is present, nothing is copied, since a second copy would restore tokens that were revoked in the
+//!   meantime.
 //! - Then the old group is dropped.
 
 use std::sync::Arc;

@@ -101,7 +101,7 @@ pub struct ClusterOptions {
     /// The factor by which the controller's delays are shortened, for tests.
     #[doc(hidden)]
     pub controller_speedup: u32,
-    /// A deliberate bug, to show that the auditor finds it. Never set by the node's binary.
+    /// A deliberate bug, which shows that the load tests' audit can find bugs. Never set by the node's binary.
     #[doc(hidden)]
     pub planted: Option<PlantedBug>,
 }

@@ -47,10 +47,11 @@ twin_core::requests! {
         Standing(CellId) -> ReplicaStanding,
         /// Asks any node whether this group was removed or abandoned.
         GivenUp(CellId) -> bool,
-        /// Tells the first cell's leader that the group `old` was recovered as the group `into`. `span` is the level of
-        /// the new group's version floors, in multiples of `LINEAGE_SPAN`.
+        /// Tells the first cell's leader that the group `old` was recovered as the group `into`. `span` is the index of
+        /// the range of `LINEAGE_SPAN` numbers into which the new group's version floors were raised.
         Recovered { old: CellId, into: CellId, span: u64 } -> (),
-        /// Asks the first cell's leader to grant claims to these twin ids, for these sites of a further cell.
+        /// Asks the first cell's leader to grant claims on twin ids to sites of the further cell `cell`. Each id is
+        /// paired with the site that wants it.
         Claims { cell: CellId, wanted: Vec<(TwinId, SiteId)> } -> ClaimResults,
         /// Asks a cell's leader to confirm that its cell has no twins with these ids, and to return their version
         /// floors. The cell first voids its claims on each id, up to the given claim number, so that it creates no more
@@ -76,7 +77,8 @@ twin_core::requests! {
         Owner(SiteId) -> OwnerOrder,
         /// Asks a cell's leader for the cell's health.
         Health(CellId) -> CellHealth,
-        /// Asks the first cell's leader for [`crate::RegistryHandle::proven_placement`].
+        /// Asks the first cell's leader for the number of completed site moves; see
+        /// [`crate::RegistryHandle::proven_placement`].
         Placement -> Option<u64>,
         /// Asks the first cell's leader for the master key from which MQTT device keys are derived. Creates the key if
         /// there is none.
@@ -305,7 +307,8 @@ pub(crate) fn encode_response<T: Serialize>(response: &Result<T, Refusal>) -> Ve
 mod tests {
     use super::*;
 
-    /// The named fields must keep the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// The named fields must stay in the same order as the fields of the tuple variants sent by earlier releases, such
+    /// as commit 645a0f67.
     #[test]
     fn named_fields_are_encoded_like_the_released_tuples() {
         let site = SiteId::default_site;

@@ -41,7 +41,8 @@ pub(crate) struct NodeProfile {
     /// The capabilities that another node has and this node lacks.
     pub(crate) lacks: Abilities,
     pub(crate) distances: Distances,
-    /// True if the node did not respond. Its capabilities are then unknown, so other nodes may lack some of them.
+    /// True if the node did not respond. Its capabilities are then unknown, so it may have a capability that other
+    /// nodes lack.
     pub(crate) is_missing: bool,
 }
 
@@ -52,7 +53,7 @@ impl NodeProfile {
     }
 }
 
-/// This node's lowest round-trip time to each zone that has another node.
+/// This node's lowest round-trip time to each zone, measured to the other nodes in that zone.
 pub(crate) fn own_distances(peers: Option<&PeerLinks>, nodes: &[(NodeId, NodeRow)]) -> Distances {
     let mut distances = Distances::new();
     for (_, row) in nodes {

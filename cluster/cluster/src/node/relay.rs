@@ -19,7 +19,7 @@ use crate::node::routing::NodeRole;
 /// that relay requests cannot nest. Earlier releases respond with [`Refusal::Invalid`].
 #[derive(Serialize, Deserialize)]
 pub(super) enum RelayRequest<R> {
-    /// Forwards this request to the leader of this cell.
+    /// Forwards the enclosed request to the leader of the given cell.
     Relay(CellId, R),
 }
 

@@ -194,8 +194,8 @@ impl NodeHandle {
         }
         *self.storage.lock() = storage;
 
-        // If another node joined just before this node crashed, it was recorded only in the log until the replay, so
-        // the earlier lineage check skipped it. No client has been served yet.
+        // If another node joined just before this node crashed, the join was recorded only in the log, which had not
+        // been replayed yet. The earlier lineage check therefore skipped that node. No client has been served yet.
         if let Some(peers) = self.peers.as_ref().filter(|_| !asked)
             && directory.node_table().members().is_ok_and(|members| members.len() == 2)
         {
@@ -282,7 +282,7 @@ impl NodeHandle {
     }
 }
 
-/// Fails if this node replicates a cell that is confined to a zone, and the node's own zone is outside that zone.
+/// Fails if this node replicates a cell that is confined to a zone, but the node is located outside that zone.
 fn check_zone(registry: &CellDirectory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
     let zone = zone.map_or("", Zone::as_str);
     let cells = registry.cells().map_err(|error| StartError::group("registry", error))?;

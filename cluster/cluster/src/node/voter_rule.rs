@@ -1,7 +1,7 @@
 //! Chooses a cell's voters: they are spread over zones as far apart as possible, unless that increases commit latency.
 //!
-//! A commit waits for the voter nearest to the leader. Two voters therefore share the leader's zone only if every other
-//! zone is farther by [`NEAR_VOTER_MARGIN`].
+//! A commit waits for the voter nearest to the leader. Two voters therefore share the leader's zone only if the
+//! round-trip time to every other zone is longer by at least [`NEAR_VOTER_MARGIN`].
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -38,9 +38,9 @@ impl NodeHandle {
                 tracing::debug!(%refusal, "failed to register this node's zone (--zone) with the cluster");
             }
 
-            // If the node has no zone, an earlier release has nothing to drop, so the task can end. It first waits
-            // until the local registry has caught up, since a stale replica may not show a zone that this node recorded
-            // earlier.
+            // If the node has no zone, a leader of an earlier release cannot drop it, so the task can end. The task
+            // first waits until the local registry has caught up, since a stale replica may not show a zone that this
+            // node recorded earlier.
             let is_settled = is_noted && zone.is_empty() && self.first_cell().staleness().is_some();
             if is_settled || !self.first_cell().pause(CELLS_CHECK_INTERVAL).await {
                 return;

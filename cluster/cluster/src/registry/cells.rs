@@ -50,8 +50,8 @@ pub struct CellView {
     pub has_lost_majority: bool,
     /// For a further cell without a leader, the responding node with the most recent replica.
     pub survivor: Option<String>,
-    /// The narrowest zone whose loss would stop the cell; `None` if that zone contains every node that the cell may
-    /// use.
+    /// The narrowest zone whose loss would stop the cell; `None` if that zone contains every node that may hold a
+    /// replica of the cell.
     pub critical_zone: Option<String>,
 }
 
@@ -81,7 +81,7 @@ impl RegistryHandle {
                 NodeRole::Standby { active } => active.map(|active| active.name),
                 NodeRole::TakingOver => None,
             };
-            // A replica keeps naming a dead leader until another is elected.
+            // A replica still reports a dead node as the leader until another leader is elected.
             let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
             let leader = leader.filter(|_| !(is_leaderless && self.node.is_cell_down(row.cell)));
             let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));

@@ -76,7 +76,7 @@ impl RegistryHandle {
         }
 
         for node in view.nodes.iter_mut().filter(|_| all_answer) {
-            // Only leaders have gateway sessions, so every other node has none.
+            // Only leaders have gateway sessions, so report zero gateways for every other node.
             node.gateways.get_or_insert_default();
         }
         Ok(view)

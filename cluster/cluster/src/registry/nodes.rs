@@ -42,8 +42,9 @@ impl RegistryHandle {
     }
 }
 
-/// Fails if `node` has a replica of a non-empty cell that has lost its majority or is being recovered from `node`. A
-/// replacement node would get no replica of that cell, and would keep `node` from returning with its own replica.
+/// Fails if `node` has a replica of a non-empty cell, and that cell has lost its majority or is being recovered from
+/// `node`. A node that replaced `node` would get no replica of that cell, and would prevent `node` from rejoining with
+/// its own replica.
 fn check_needs_no_recovery(cell: &CellView, node: &str) -> Result<(), NodeChangeError> {
     let CellView { name, sites, replicas, has_lost_majority, survivor, recovering_from, .. } = cell;
     let is_needed = recovering_from.as_ref().map_or(*has_lost_majority, |from| from == node);

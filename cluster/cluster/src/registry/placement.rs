@@ -40,7 +40,7 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Waits while the local registry has a claim on `twin` that is older than `granted`, but no longer than
+    /// Waits until the local registry no longer has a claim on `twin` that is older than `granted`, or until
     /// `deadline`.
     pub(crate) async fn wait_for_granted_claim(&self, twin: &TwinId, granted: &ClaimRow, deadline: Instant) {
         let is_older = |claim: ClaimRow| claim.number < granted.number;
@@ -50,8 +50,8 @@ impl RegistryHandle {
         }
     }
 
-    /// The number of completed site moves in the local registry; `None` while a committed move is unfinished. A read of
-    /// all cells has missed no moving site if this value before the read equals the [confirmed
+    /// The number of completed site moves in the local registry; `None` while a committed move is unfinished. To check
+    /// that a read of all cells missed no moving site, compare this value before the read with the [confirmed
     /// value](Self::proven_placement) after it.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use crate::refusals::newest;
 /// The progress of a node's removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// The node is leaving. The string describes what it is waiting for.
+    /// The node is leaving. The string describes what the removal is waiting for.
     Waiting(String),
     /// The node has nothing left to hand over.
     Ready,
@@ -43,13 +43,13 @@ struct Removal {
 }
 
 impl Removal {
-    /// The other nodes that are not leaving. A node and its replacement count once.
+    /// The other nodes that are not leaving. A node and its replacement count as one node.
     fn staying(&self) -> impl Iterator<Item = &NodeRow> {
         self.others.iter().filter(|other| !other.is_leaving && other.replaces.is_none_or(|old| old == self.id.get()))
     }
 
-    /// Fails if too few nodes would remain. A node that is already leaving has passed this check, and later removals do
-    /// not count it as remaining.
+    /// Fails if too few nodes would remain. Always succeeds for a node that is already leaving: it passed this check
+    /// earlier, and later removals do not count it as remaining.
     fn check_enough_stay(&self, may_leave_two: bool) -> Result<(), String> {
         let name = &self.node.name;
         let staying = self.staying().count();
@@ -115,8 +115,8 @@ impl Removal {
         Ok(())
     }
 
-    /// The cells in which the node has yet to hand over its replica, vote or leadership. A vote counts only if at least
-    /// three nodes remain, since otherwise no node can take it over.
+    /// The cells in which the node has yet to hand over its replica, vote or leadership. Its vote needs a handover only
+    /// if at least three nodes remain, since otherwise no node can take the vote over.
     fn cells_to_hand_over(&self) -> Vec<&str> {
         let replica = self.node.replica;
         let has_successor = self.staying().count() >= VOTERS_MAX;

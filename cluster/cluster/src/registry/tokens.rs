@@ -55,8 +55,8 @@ impl RegistryHandle {
         self.node.registry.token_store().still_admits(admin, self.node.clock.wall())
     }
 
-    /// Creates a token, whose text exists only in the result. Fails with [`Refusal::KeySpent`] if the idempotency key
-    /// has already created a token.
+    /// Creates a token. A bearer token's text is returned once, and is not stored. Fails with [`Refusal::KeySpent`] if
+    /// the idempotency key has already created a token.
     pub async fn add_token(&self, wanted: TokenRequest, once: Option<KeyedChange>) -> Result<NewToken, TokenError> {
         if let Some(site) = &wanted.policy_site {
             // For a site of a further cell, the registry's row is sufficient proof that the site exists.
@@ -76,7 +76,7 @@ impl RegistryHandle {
     }
 
     /// Creates a console token, which has the permissions of the admin's token, and becomes invalid when that token
-    /// does. The console token's text exists only in the result.
+    /// does. The console token's text is returned once, and is not stored.
     pub async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
         let now = self.node.clock.wall();
         let random = &*self.node.options.random;

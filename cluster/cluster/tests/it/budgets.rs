@@ -42,7 +42,8 @@ async fn commands_in_flight_count_against_the_dirty_budget() {
         most_dirty = most_dirty.max(budgets.dirty_bytes());
     }
     assert!(done > 0 && busy > 0, "{done} done, {busy} refused");
-    // A new twin's rows take up to twice the bytes that admission charged for its command.
+    // The factor 2 is needed because a new twin's rows take up to twice the bytes that admission control charged for
+    // its command.
     assert!(most_dirty <= 2 * DIRTY_BYTES_MAX, "{most_dirty}");
     cluster.node().shutdown().await;
 }

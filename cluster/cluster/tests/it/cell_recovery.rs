@@ -140,8 +140,8 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
 
-    // While partitioned, n1 misses an update, a new twin, a deletion whose id another site then takes, and a site that
-    // moves in.
+    // While partitioned, n1 misses four changes: an update, a new twin, the deletion of a twin whose id another site
+    // then reuses, and a site's move into the cell.
     has(&old[0], "label", 1).await;
     wires.cut(nodes[0].socket, PartitionKind::BothWays);
     let (ahead, present) = (&old[1..], &first[1..]);
@@ -171,8 +171,8 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NoCopy(_))), "{refused:?}");
     let (begun, is_old) = (Instant::now(), || first[0].registry().cell_named("berlin").unwrap() == Some(number));
-    // Retry until n1 answers in time. A retry after a lost response is refused too, so also stop once the cell is
-    // replaced.
+    // Retry until n1 responds in time. If a successful response is lost, the retry is refused, so also stop once the
+    // cell's group has been replaced.
     while let Err(refusal) = recover(&first, "n1").await
         && is_old()
     {

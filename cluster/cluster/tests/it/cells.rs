@@ -61,7 +61,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let refused = first[leader(&first, |_| true).await].sites().put_site(&site, EnrolmentPolicy::Open).await;
     assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{refused:?}");
 
-    // An id that has a twin in one cell cannot be created in the other.
+    // A twin id that exists in one cell cannot be used to create a twin in the other cell.
     make(&berlin, "theirs", &site).await.unwrap();
     assert_eq!(make(&first, "theirs", &default).await, Err(Refusal::OtherSite { site: site.clone() }));
     let read = first[leader(&first, |_| true).await].call(&twin("theirs"), TwinCommand::Read, 10).await;

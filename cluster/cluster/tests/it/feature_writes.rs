@@ -18,7 +18,7 @@ use twin_testkit::{until, wait_for};
 
 const ROW: &RowType = &RowType::CONTENT_RATE;
 
-/// A feature whose write lock the test holds.
+/// A test feature whose write lock is held by the test.
 struct Writer(Arc<WriterState>);
 
 #[derive(Default)]

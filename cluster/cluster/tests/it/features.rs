@@ -129,7 +129,8 @@ async fn requests_reach_the_leader_of_each_cell_and_a_move_resumes_after_its_dri
         wait_for("the cell's leader answers", ask, |answer| *answer == Ok((7, cell, true))).await.unwrap();
     }
 
-    // The move's driver seals a site of the first cell inside its own actor, so the probe's panic crashes that driver.
+    // The move's driver seals a site of the first cell inside the driver's own actor, so the probe's panic crashes the
+    // driver.
     let (cells, site) = (Cells::of(&three).await, SiteId::new("store").unwrap());
     new_site(&cells.first, &site).await;
     cells.set(&site, "label", 1).await;

@@ -173,7 +173,8 @@ async fn write_on_a_full_disk_is_answered_unavailable_and_applies_once_when_spac
     world.cluster.node().shutdown().await;
 }
 
-/// Changing a site is a read-modify-write, and must not be based on rows that lack a stalled write.
+/// Changing a site is a read-modify-write, so it must not read the site's row while an earlier write to that row is
+/// stalled.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_update_does_not_overwrite_a_write_stalled_by_a_full_disk() {
     let (world, full) = world().await;

@@ -21,8 +21,8 @@ const NAMES: [&str; 2] = ["outer", "inner"];
 #[derive(Default)]
 struct Calls(Mutex<Vec<String>>);
 
-/// A feature whose hook stores a count of each twin's changes, and refuses writes to the twin whose id is the hook's
-/// name.
+/// A feature whose hook stores a count of each twin's changes. The hook also refuses writes to the twin whose id equals
+/// the hook's name.
 struct Counter<const AT: usize>(Arc<Calls>);
 
 impl<const AT: usize> Counter<AT> {

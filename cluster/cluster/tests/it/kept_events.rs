@@ -18,10 +18,10 @@ use twin_testkit::until;
 /// The timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A fraction of the default limit on stored events, so that the tests reach it quickly.
+/// The size limit on stored events in these tests: a fraction of the default, so that the tests reach it quickly.
 const BYTES_MAX: u64 = KEPT_EVENTS_BYTES_MAX / 8;
-/// The payload size of a large event: larger than a replay page, and smaller than the space that one deletion of old
-/// events frees.
+/// The payload size of a large event: larger than a replay page, but smaller than the space freed by one round of
+/// deleting old events.
 const EVENT_BYTES: usize = 75_000;
 
 fn options() -> ClusterOptions {
@@ -152,8 +152,8 @@ async fn event_storage_starts_with_the_first_observer_and_stops_if_it_overflows_
     let world = world.restart_with(options()).await;
     send_event(&world, 3, 10).await;
     assert_eq!(replayed(&world, "label", place(last)).await, (vec![2, 3], false));
-    // Send twice `BYTES_MAX` of events: the first half triggers the first deletion, and the second half displaces
-    // everything stored by then.
+    // Send twice `BYTES_MAX` of events: the first half triggers the first deletion of old events, and the second half
+    // displaces everything stored by then.
     let end = 20 + 2 * BYTES_MAX / EVENT_BYTES as u64;
     for number in 4..=end {
         send_event(&world, number, EVENT_BYTES).await;

@@ -25,8 +25,8 @@ fn put_in(site: &SiteId) -> TwinCommand {
     TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }
 
-/// Creates a site with `twins` twins, through the leader. `may` selects, by index, the nodes that are accepted as the
-/// leader.
+/// Creates a site with `twins` twins, through the leader. `may` takes a node's index, and returns whether that node is
+/// acceptable as the leader.
 async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &SiteId, twins: usize) {
     let active = &async || &three.nodes[three.active(may).await].cluster;
     surely(async || active().await.sites().put_site(site, EnrolmentPolicy::Open).await).await;
@@ -120,7 +120,8 @@ async fn partition_leader_during_deletion(three: &Three) -> bool {
     let begun = Instant::now();
     for number in 0.. {
         let (answer, answered) = std::sync::mpsc::channel();
-        // A closed gate refuses the command immediately, which shows that the deletion has begun.
+        // Once the site's gate is closed, the command is refused immediately. Such a refusal shows that the deletion
+        // has begun.
         let reply = ReplyHandle::once(move |put| drop(answer.send(put)));
         cluster.submit(&twin(&format!("late-{number}")), put_in(&store), 10, reply);
         if removal.is_finished() || matches!(answered.try_recv(), Ok(Err(Refusal::Busy { .. }))) {

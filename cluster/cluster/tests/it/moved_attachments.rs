@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 
 use super::moves::Random;
 
-/// The history of an id across all its incarnations.
+/// The history of a twin id across all its incarnations.
 #[derive(Clone, Copy, Default)]
 struct IdHistory {
     /// The index of the site that currently has a twin with this id.

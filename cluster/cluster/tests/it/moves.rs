@@ -236,8 +236,8 @@ async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64
     }
 }
 
-/// Repeatedly races two sites to create the same id, and sometimes deletes the twin. Runs at least 25 steps, and then
-/// until `may_end` returns `true`.
+/// Repeatedly races two sites to create a twin with the same id, and sometimes deletes the twin. Runs at least 25
+/// steps, and then continues until `may_end` returns `true`.
 async fn race_for_id(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
     let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
     for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {

@@ -191,13 +191,14 @@ async fn moving_site_is_not_reported_missing_by_a_new_cell_with_a_stale_registry
     };
     let [first, berlin] =
         wait_for("the cells have different leaders", leaders, |[first, berlin]| first != berlin).await;
-    // The move's requests are relayed through the third node, but the registry's log is not.
+    // With this link partitioned, the move's requests are relayed through the third node, but the registry's log is not
+    // replicated.
     three.wires.cut_link(three.nodes[first].socket, three.nodes[berlin].socket);
     let site = SiteId::new("store-18").unwrap();
     new_site(&cells.first, &site).await;
     held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Committed).await;
 
-    // The site is open already if the move's driver has lost the leadership meanwhile.
+    // The site may already be open, if the node that drove the move has lost the leadership meanwhile.
     let answer = cells.berlin[berlin].sites().site(&site).await;
     assert!(answer.as_ref().err().is_none_or(|refusal| refusal.retry_after().is_some()), "{answer:?}");
     hold_moves(&cells, None);

@@ -73,8 +73,8 @@ struct AnsweredTwinState {
     /// The highest incarnation, and the highest versions of `tags`, `desired` and `reported`, that the node has
     /// returned.
     versions: [u64; 4],
-    /// Whether the twin exists, according to the last answer. `None` while a change is in flight, or if it was never
-    /// answered.
+    /// Whether the twin exists, according to the last answer. `None` while a change is in flight, or if that change was
+    /// never answered.
     exists: Option<bool>,
 }
 

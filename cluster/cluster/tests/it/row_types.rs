@@ -1,5 +1,5 @@
-//! Tests that rows of every declared type that belongs to a site or a twin move with the site, and are deleted with
-//! their owner.
+//! Tests every declared row type that is owned by a site or a twin: its rows must move with the site, and be deleted
+//! with their owner.
 
 use bytes::Bytes;
 use twin_cluster::FeatureError;
@@ -38,8 +38,8 @@ fn present(cell: &CellHandle) -> Vec<&'static str> {
     owned_types().filter(|row_type| !rows(cell, row_type).is_empty()).map(|row_type| row_type.name).collect()
 }
 
-/// Gives the site and its twin a row of every owned type. For types that the real operations here do not create, builds
-/// a sample row from the type's declaration.
+/// Gives the site and its twin a row of every owned type. If the real operations in this function create no row of a
+/// type, builds a sample row from the type's declaration.
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
     // Retry, because a node that has just joined announces its features only after a short delay.
@@ -71,7 +71,8 @@ async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
             RowOwner::Site(SiteLocator::Value) => [row_type.prefix, &[7; 32]].concat().into(),
             _ => row_type.twin_key(&twin),
         };
-        // A move decodes MQTT wills, and rows that store their site in the value, so those samples must be valid.
+        // A move decodes two kinds of rows: MQTT wills, and rows that store their site in the value. Those samples must
+        // therefore be valid.
         RowChange::put(
             row_type.family,
             key,

@@ -307,7 +307,7 @@ async fn two_nodes_at_new_addresses_find_each_other_through_the_third() {
     let first = three.nodes.remove(0);
     let (socket, wire) = (first.socket, first.wire);
     let first = stop(first).await;
-    // The first node lacks this write, so the second node wins the election between them.
+    // The first node misses this write, so the second node wins a later election between the two.
     three.put(|_| true, "t", 1).await;
     let (third, second) = (stop(three.nodes.remove(1)).await, stop(three.nodes.remove(0)).await);
     let options = peers(first.path(), socket, wire);

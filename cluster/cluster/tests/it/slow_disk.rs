@@ -175,7 +175,8 @@ async fn reports_wait_in_outboxes_while_the_node_has_a_slow_disk_and_arrive_afte
     println!(
         "{reports} reports, slow for {slow_for:?}; at most {peak_bytes} bytes admitted of {BUDGET_BYTES}, {fullest_bytes} in an outbox of {OUTBOX_BYTES_MIN}; {refused} of {commands} commands refused"
     );
-    // A batch that is being refused also counts towards the admitted bytes, briefly.
+    // The bound is twice the budget, because a batch that is being refused also counts briefly towards the admitted
+    // bytes.
     assert!(peak_bytes <= 2 * BUDGET_BYTES as u64, "{peak_bytes}");
     assert!(fullest_bytes <= OUTBOX_BYTES_MIN, "{fullest_bytes}");
     // Few reports are refused, because credit-based flow control keeps the excess in the outboxes and so avoids

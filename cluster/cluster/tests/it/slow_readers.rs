@@ -10,7 +10,7 @@ use twin_cluster_harness::nodes::{Member, PATIENCE};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-/// The size of each response: larger than the flow-control window of any stream between two nodes, and than the window
+/// The size of each response. It exceeds the flow-control window of any stream between two nodes, and also the window
 /// of a whole Raft connection.
 const ANSWER_BYTES: usize = 48 * 1024 * 1024;
 const SLOW: usize = 8;

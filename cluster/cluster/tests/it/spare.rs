@@ -77,7 +77,8 @@ async fn learner_replaces_a_voter_that_stays_offline() {
     nodes.push(joined(&nodes, &clock, "n4", &wires).await);
     let view = until("one is active", || seen(&nodes)).await;
     assert!(voters(&view).contains(&&*lost_name), "it may come back");
-    // Keep advancing the clock, so that the timeout passes no matter when the leader started measuring it.
+    // Keep advancing the clock, so that the timeout for replacing the offline voter expires no matter when the leader
+    // started measuring it.
     until("the spare one votes in its place", || {
         clock.by_s.fetch_add(1, Ordering::Relaxed);
         let has_moved = |view: ClusterView| {

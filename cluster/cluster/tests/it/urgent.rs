@@ -80,7 +80,7 @@ async fn node_with_an_exhausted_budget_admits_urgent_attaches_and_alarms() {
     }
     world.attach("hog", &gateway, 0).await.unwrap();
 
-    // Slow down commits, so that the command in flight keeps the budget full.
+    // Slow down commits, so that the command in flight keeps the admission budget exhausted.
     disk.be_slow(Duration::from_millis(300));
     let hog = begin(&world, "hog", report(&gateway, 1, 7), 2 * BUDGET_BYTES, false);
     let refused = begin(&world, "label", attach(&gateway), 100, false).await.unwrap();

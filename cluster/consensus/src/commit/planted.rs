@@ -1,5 +1,6 @@
-//! Deliberate bugs, which prove that the load tests' audit can find bugs. An optimised build has them only with the
-//! feature `planted-bugs`. Unoptimised builds always have them, so that the demo and the tests share one build.
+//! Deliberate bugs, which prove that the load tests' audit can find bugs. An optimised build includes them only with
+//! the Cargo feature `planted-bugs`. Unoptimised builds always include them, so that the demo and the tests share one
+//! build.
 
 /// A deliberate bug. In a plain release build, this enum has no variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

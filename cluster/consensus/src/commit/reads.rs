@@ -1,12 +1,12 @@
 //! Linearizable reads: confirms that this node was still the leader when a request arrived.
 //!
-//! Reads, refusals, duplicates and "not found" responses change nothing, so they commit no entry that would prove that
-//! they were based on current state. A paused or partitioned former leader would answer them from stale state.
+//! Reads, refusals, duplicates and "not found" responses change nothing, so no committed entry proves that they were
+//! based on current state. A paused or partitioned former leader would answer them from stale state.
 //!
 //! **Invariant:** such a response is sent only after a ReadIndex round that began after the request arrived. The round
-//! must be in the term in which the state was read, and that leader epoch must still be running. Leases are not used,
-//! because a paused machine stops its clocks, and a restarted voter votes again. A sole voter needs no round, since no
-//! other node can become the leader.
+//! must be in the term in which the state was read, and that leader epoch must still be running. Leader leases are not
+//! used, because a paused machine's clocks stop, and a restarted voter may vote again before the lease has expired. A
+//! sole voter needs no round, since no other node can become the leader.
 
 use std::io;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! Tracks a stall: a chain whose entries are blocked by a full disk.
+//! Tracks stalls. A chain is stalled while a full disk blocks its entries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use twin_core::grain::CommitTicket;
 
-/// The last commit whose caller was told that the outcome is unknown.
+/// The ticket of the last commit whose caller was told that the outcome is unknown.
 ///
 /// **Invariant:** the stall is marked before any such caller is answered, and lasts until the last of those commits is
 /// applied or a new epoch begins.

@@ -45,7 +45,7 @@ pub struct GroupOptions<H> {
     pub host: Arc<H>,
     /// The counters that the committer updates.
     pub counters: Arc<CommitCounters>,
-    /// A deliberate bug, to test the load tests' audit.
+    /// A deliberate bug to enable, which checks that the load tests' audit detects it.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
     pub replica: ReplicaId,
@@ -58,7 +58,7 @@ pub struct GroupOptions<H> {
     pub peers: Option<GroupPeers>,
 }
 
-/// [`GroupOptions`] without the host's type.
+/// [`GroupOptions`] without the generic type parameter for the hooks.
 struct ReplicaOptions {
     files: GroupFiles,
     budgets: Arc<StorageBudgets>,
@@ -91,8 +91,8 @@ impl RaftGroup {
         Self::start_boxed(ReplicaOptions { files, budgets, name, replica, founders, peers, start_committer }).await
     }
 
-    /// Neither generic nor `async`, so that openraft's core is compiled once, in this crate, instead of in every crate
-    /// that starts a group.
+    /// Starts the replica. This function is neither generic nor `async`, so that openraft's core is compiled once, in
+    /// this crate, instead of in every crate that starts a group.
     #[inline(never)]
     fn start_boxed(options: ReplicaOptions) -> BoxFuture<'static, Result<Self, GroupError>> {
         Box::pin(Self::start_replica(options))
@@ -127,9 +127,9 @@ impl RaftGroup {
             raft.initialize(members).await.map_err(|error| failed(&error))?;
         }
 
-        // A sole voter starts an election at once. If there are other voters, an election could depose the current
-        // leader. A replica with a fence (see `GroupPeers::with_fence`) does not start an election either: it may be
-        // replaying an old membership in which it was the sole voter.
+        // A sole voter starts an election at once. Any other replica must not, since its election could depose the
+        // current leader. A replica with a fence (see `GroupPeers::with_fence`) must not either: it may be replaying an
+        // old membership in which it was the sole voter.
         if peers.as_ref().and_then(GroupPeers::fence).is_none() && is_sole_voter(&raft).await {
             raft.runtime_config().elect(true);
             raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
@@ -198,7 +198,8 @@ fn config(name: &str, has_peers: bool) -> Config {
     Config {
         cluster_name: name.to_owned(),
         heartbeat_interval,
-        // Elections are enabled later, once this node knows that the cluster has not moved on to a newer lineage.
+        // Elections are enabled later, once this node has checked that the cluster was not restored or recovered to a
+        // newer lineage.
         enable_elect: false,
         election_timeout_min,
         election_timeout_max,
@@ -206,8 +207,8 @@ fn config(name: &str, has_peers: bool) -> Config {
         // leader.
         quorum_loss_probe_interval: has_peers.then_some(2 * election_timeout_max),
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
-        // Snapshots are our durable checkpoints. `LogPurger` triggers them and, if there are peers, also decides how
-        // far to purge.
+        // openraft's snapshots are the storage's durable checkpoints. `LogPurger` triggers the snapshots and, if there
+        // are peers, also decides how far to purge.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: if has_peers { u64::MAX } else { 0 },
         replication_lag_threshold: u64::MAX,

@@ -7,7 +7,7 @@ use crate::limits::{LOG_KEPT_PART, LOG_SHED_PART};
 pub(super) struct LogRetentionInput {
     /// The last index that the durable checkpoint covers.
     pub(super) durable: u64,
-    /// The last log index of the other replica that lags furthest behind.
+    /// The last log index of whichever other replica lags furthest behind.
     pub(super) needed: u64,
     /// The lowest index reached by a replica that is catching up from a snapshot.
     pub(super) copied: Option<u64>,
@@ -27,7 +27,8 @@ pub(super) struct LogRetentionInput {
 pub(super) struct LogRetention {
     /// The log may be purged up to this index.
     pub(super) purge_upto: u64,
-    /// Replicas below this index are sent a snapshot instead of entries. 0: all replicas get entries.
+    /// Replicas whose log ends below this index are sent a snapshot instead of entries. If 0, all replicas are sent
+    /// entries.
     pub(super) shed_below: u64,
     /// Whether the replicas that are catching up from a snapshot are too slow, and will need another snapshot.
     pub(super) abandons_catch_ups: bool,

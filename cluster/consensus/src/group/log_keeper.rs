@@ -49,8 +49,9 @@ impl LogPurger {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = durable.changed() => if changed.is_err() { return },
-                // A purge only reaches the previous snapshot, not the snapshot just triggered. A full log accepts no
-                // writes, so no further checkpoint would trigger the purge of the remaining entries. Poll instead.
+                // openraft purges only up to the previous snapshot, not the snapshot that was just triggered. A full
+                // log accepts no writes, so no further checkpoint would trigger the purge of the remaining entries.
+                // Therefore also poll while a purge is due.
                 () = sleep_until(Instant::now() + LOG_CHECK_INTERVAL), if self.log.should_purge() => {}
             }
 

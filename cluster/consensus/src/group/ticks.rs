@@ -1,8 +1,8 @@
-//! Pauses openraft's ticks while its core is blocked on the disk.
+//! Pauses openraft's timer ticks while its core task is blocked on the disk.
 //!
-//! The core itself waits for a vote to become durable, and reads no notifications meanwhile. Ticks keep filling its
-//! notification queue, to which the core then sends the vote's completion. If that queue were full by then (1,024
-//! ticks: about 40 s, or 100 s without peers), the core would deadlock.
+//! The core waits for a vote to become durable, and reads no notifications meanwhile. Ticks keep filling its
+//! notification queue, and the core itself then sends the vote's completion to that queue. If the queue were full by
+//! then (1,024 ticks: about 40 s, or 100 s without peers), the core would deadlock.
 
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;

@@ -86,7 +86,7 @@ impl PeerLinks {
                 };
                 connecting.await
             };
-            // After a failure, the peer reconnects.
+            // Do not retry after a failure: the peer reconnects.
             match timeout(PEER_HEADER_TIMEOUT, connected).await {
                 Ok(Ok(connection)) => peers.serve(connection).await,
                 Ok(Err(error)) => {

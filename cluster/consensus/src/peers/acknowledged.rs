@@ -1,5 +1,6 @@
-//! Tracks how much of the committed log the other replicas have acknowledged. A replica that later lacks part of it was
-//! rolled back: its disk is an older image, or lost writes that it had reported as durable.
+//! Tracks how much of the committed log the other replicas have acknowledged. A replica that later lacks an entry that
+//! it acknowledged was rolled back: its disk was reverted to an older image, or lost writes that it had reported as
+//! durable.
 //!
 //! **Invariant:** a rolled-back replica no longer votes. An entry committed with its acknowledgement may now be on
 //! fewer than a majority of the disks, so its vote could elect a leader that lacks the entry.
@@ -48,7 +49,8 @@ impl AcknowledgedIndexes {
     /// rolled back.
     pub(super) fn lacks(&self, replica: ReplicaId, index: u64) -> bool {
         let mut replicas = self.replicas.lock();
-        // An empty replica acknowledges heartbeats although it lacks the entry at index 0.
+        // An index of 0 proves nothing: an empty replica acknowledges heartbeats although it lacks the entry at index
+        // 0.
         let Some(known) = replicas.get_mut(&replica).filter(|known| known.upto > 0 && index <= known.upto) else {
             return false;
         };

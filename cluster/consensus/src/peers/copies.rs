@@ -15,7 +15,8 @@ pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, SnapshotTransfer>>
 struct SnapshotTransfer {
     /// The log index that the snapshot goes up to.
     upto: u64,
-    /// `None` while the snapshot is being sent or installed. The replica answers no heartbeats during that time.
+    /// When the replica finished installing the snapshot; `None` while the snapshot is being sent or installed. The
+    /// replica answers no heartbeats during that time.
     installed_at: Option<Instant>,
 }
 
@@ -37,8 +38,9 @@ impl SnapshotTransfers {
         self.0.lock().remove(&replica);
     }
 
-    /// Drops the transfers for which `is_over`, given the time since installation, returns `true`. Returns the lowest
-    /// log index that the remaining replicas have reached, by snapshot or by log; `None` if no transfer remains.
+    /// Drops the transfers for which `is_over` returns `true`, given the replica and the time since it installed its
+    /// snapshot. Returns the lowest log index that the remaining replicas have reached, by snapshot or by log; `None`
+    /// if no transfer remains.
     pub(crate) fn lowest_index(
         &self,
         is_over: impl Fn(ReplicaId, Option<Duration>) -> bool,

@@ -90,7 +90,8 @@ impl GroupPeers {
         &self.peers
     }
 
-    /// Sets the local replica that receives the group's messages. From now on it accepts entries and votes.
+    /// Sets the local replica that receives the group's messages. From now on the replica handles append and vote
+    /// requests.
     pub fn serve_raft(&self, raft: Raft) {
         // The replica is set only once; a repeated call is ignored.
         let _ = self.replication.raft.set(raft);
@@ -123,8 +124,8 @@ impl GroupPeers {
         self.replication.shed_below.send_replace(index);
     }
 
-    /// Resolves once a replica that has the log up to `matched` must be sent no more entries. A replica that is
-    /// catching up from a snapshot is exempt.
+    /// Resolves once the leader must stop sending entries to `replica`, whose log ends at `matched`, because it lags
+    /// too far. A replica that is catching up from a snapshot is exempt.
     pub(super) async fn is_shed(&self, replica: ReplicaId, matched: u64) {
         let mut shed_below = self.replication.shed_below.subscribe();
         // Cannot fail: the watch channel's sender lives as long as this handle.

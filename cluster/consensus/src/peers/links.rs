@@ -43,8 +43,8 @@ pub(super) struct PeerLinksInner {
     threads: PeerRuntime,
     pub(super) endpoint: Endpoint,
     pub(super) nodes: Arc<dyn MemberLookup>,
-    /// The group that all nodes replicate. Streams that concern a node rather than a group name this group in their
-    /// header.
+    /// The registry's Raft group, which all nodes replicate. Streams that concern a node rather than a group name this
+    /// group in their header.
     pub(super) registry: CellId,
     /// This node's replica id, which is the same in every group.
     pub(super) me: ReplicaId,
@@ -167,8 +167,8 @@ impl PeerLinks {
         let _ = self.inner.on_refused.set(notify);
     }
 
-    /// The configuration, with its own flow-control windows, of the separate connections for a kind of traffic. `None`
-    /// for traffic on the Raft connection.
+    /// The configuration of the dedicated connections for a kind of traffic, which have their own flow-control windows.
+    /// `None` for traffic that uses the Raft connection.
     pub(super) fn side_links(&self, carries: TrafficKind) -> Option<&SideChannelConfig> {
         match carries {
             TrafficKind::Nodes => None,
@@ -205,7 +205,7 @@ impl PeerLinks {
         conditions.iter().map(|(replica, (condition, _))| (*replica, *condition)).collect()
     }
 
-    /// Returns the time since the last message of each node that has sent one since this node started.
+    /// Returns, for each node that has sent a message since this node started, the time since its last message.
     pub fn silences(&self) -> BTreeMap<ReplicaId, Duration> {
         self.inner.heard_at.lock().iter().map(|(replica, at)| (*replica, at.elapsed())).collect()
     }

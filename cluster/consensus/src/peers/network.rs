@@ -155,10 +155,10 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                         log, and will receive a snapshot")),
                 };
 
-                // Pause before reporting a failure. openraft backs off inside the request stream, which has no effect
-                // if a replica that is not running yet closes the stream without reading a request. A stream that ends
-                // after a response has not failed, and needs no pause: a new leader uses some ten such streams in a row
-                // to find a replica's last entry.
+                // Pause before reporting a failure. openraft's own backoff delays only the requests, so it has no
+                // effect if a replica that is not running yet closes the stream without reading a request. A stream
+                // that ends after a response has not failed, and needs no pause: a new leader uses about ten such
+                // streams in a row to find a replica's last entry.
                 if result.as_ref().map_or(true, |answer| answer.is_none() && matched == UNANSWERED) {
                     sleep_until(again_at).await;
                 }
@@ -170,8 +170,8 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                         peers.acknowledged().add(target, matched);
                         Some((Ok(Ok(matching)), Some((recv, sending, peers, matched))))
                     }
-                    // Report a rolled-back replica as unreachable. On a conflict, openraft would resend the same
-                    // entries at once, for ever.
+                    // Report a rolled-back replica as unreachable. If a conflict were reported instead, openraft would
+                    // resend the same entries immediately, in an endless loop.
                     Ok(Some(Err(StreamAppendError::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
                         Some((Err(unreachable(&io::Error::other("the replica's disk was rolled back")).into()), None))
                     }
@@ -246,7 +246,8 @@ impl ReplicaClient {
     /// Sends a snapshot. Its rows are read from the file during the transfer, a few chunks ahead.
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<SnapshotResponse<TypeConfig>> {
         let (mut send, mut recv) = self.peers()?.open(self.target, PeerRequest::Snapshot).await?;
-        // Entries and heartbeats go first. This fails only if the stream is closed, which the next write reports.
+        // Lower the priority, so that entries and heartbeats are sent first. This fails only if the stream is closed,
+        // which the next write reports.
         drop(send.set_priority(SNAPSHOT_PRIORITY));
         wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;
         let (read, mut chunks) = mpsc::channel(2);

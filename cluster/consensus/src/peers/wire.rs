@@ -80,12 +80,12 @@ record! {
     pub struct DiskCondition {
         /// Whether the disk has space for writes, and has had space for some time.
         pub has_room: bool,
-        /// The highest recent median duration of a log round (write and fsync), in microseconds. `None` if the node has
+        /// The recent peak of the median log write latency (write and fsync), in microseconds. `None` if the node has
         /// written too little to measure it, or runs an earlier release.
         pub log_round_us: Option<u64> = None,
         /// Whether the disk has space at this moment. `None` if the node runs an earlier release.
         pub has_room_now: Option<bool> = None,
-        /// A log round has been running for so long that the disk may be hung.
+        /// True if a log write or its fsync has been running for so long that the disk may be hung.
         pub hangs: bool = false,
     }
 }
@@ -96,7 +96,7 @@ impl DiskCondition {
         self.has_room_now.unwrap_or(self.has_room) && !self.hangs
     }
 
-    /// The highest recent median duration of a log round (write and fsync) on the node, if known.
+    /// The recent peak of the node's median log write latency (write and fsync), if known.
     pub fn log_round(&self) -> Option<Duration> {
         self.log_round_us.map(Duration::from_micros)
     }
@@ -115,7 +115,8 @@ pub struct DeviceConnectionInfo {
     /// SHA-1 and SHA-256 of the client certificate.
     #[serde(default)]
     pub thumbprints: Option<([u8; 20], [u8; 32])>,
-    /// The result of verifying the certificate against the group CAs; `None` if there is no certificate or no group CA.
+    /// The result of verifying the certificate against the CAs that admit groups of devices (`--group-ca`); `None` if
+    /// there is no certificate or no such CA.
     #[serde(default)]
     pub issued: Option<IssuedCertificate>,
     /// The host name that the device asked for in TLS (SNI).

@@ -83,7 +83,7 @@ impl AlarmRows<'_, '_> {
         self.batch.set(key, value);
     }
 
-    /// Reads an occurrence of an alarm, if it is still open.
+    /// Reads the stored state of this occurrence of an alarm; `None` if the occurrence is no longer open.
     pub fn open_alarm(&self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) -> Option<Alarm> {
         let open: Alarm = self.get(&keys::alarm_position(&RowType::OPEN_ALARM, site, twin, Some(alarm.number)))?;
         (open.opened_at == alarm.opened_at).then(|| self.with_notes(site, twin, open))

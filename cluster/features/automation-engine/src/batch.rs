@@ -59,7 +59,7 @@ pub(crate) struct Ledger {
     /// The sites whose alarms have changed since the notification feature last polled; `None` if any site may have
     /// changed.
     pub(crate) changed_alarms: Option<HashSet<SiteId>>,
-    /// The undelivered steps that the notification feature last reported, with the
+    /// The undelivered notification steps that the notification feature last reported, with the
     /// [time](crate::AutomationSettings::delivery_time) of that report.
     pub(crate) undelivered: Option<(Vec<UndeliveredSteps>, Duration)>,
     /// The result of the latest coverage audit, and the monotonic time at which the next audit is overdue.
@@ -88,7 +88,7 @@ pub(crate) struct TurnRows {
     wake_added: Option<SiteTime>,
     points: Vec<(u64, Option<Point>)>,
     incarnation: Incarnation,
-    /// Alarm rows to write (`true`) or delete, in order.
+    /// Alarm rows to write (`true`) or delete (`false`), in order.
     alarms: Vec<(Alarm, bool)>,
     ended: Vec<Alarm>,
     note: Option<Box<(Alarm, Note)>>,

@@ -81,13 +81,14 @@ impl Automation {
     /// for.
     #[boxed_future]
     pub(crate) async fn answer_box(&self, gateway: &GatewayId, request: BoxRequest) -> Result<BoxResponse, Refusal> {
-        // Boxes poll for deletions every few seconds, and always watch the definitions, so those requests read no row.
+        // Boxes poll for deletions every few seconds, and constantly watch the definitions, so skip reading the edit
+        // policy for those two requests.
         let is_poll = matches!(request, BoxRequest::Deletions | BoxRequest::Watch(_));
         let stored = if is_poll { None } else { self.stored_edit_policy(&gateway.site).await? };
         let leader = self.leader()?;
         let definitions = leader.runtime.definitions();
-        // Enable edits only if there is a stored policy, or a rule or behaviour that runs in a store. Nothing else
-        // proves that all nodes can read edit rows.
+        // Enable edits only if there is a stored policy, or a rule or behaviour that runs in a store. Without one of
+        // these, some node may be too old to read edit rows.
         let is_used = stored.is_some()
             || definitions.rules.iter().any(|rule| rule.runs_in_store)
             || definitions.behaviours.iter().any(|behaviour| behaviour.runs_in_store);
@@ -170,7 +171,8 @@ impl Automation {
                     }
                 }
 
-                // A token that was just revoked or created must take effect.
+                // Bring this node's copy of the registry up to date, so that a token that was just revoked or created
+                // takes effect.
                 if edits.iter().any(|(_, edit)| matches!(edit.author, EditAuthor::Token { .. })) {
                     self.cell.confirm_registry().await?;
                 }
@@ -246,7 +248,7 @@ impl Automation {
 
     async fn edit_tokens(&self, leader: &Leader, site: &SiteId) -> Result<Vec<EditToken>, Refusal> {
         let asked_at = self.cell.clock().monotonic();
-        // Held during the scan, so that concurrent requests share one scan.
+        // Hold the lock during the scan, so that concurrent requests share one scan.
         let mut cached = leader.runtime.edit_tokens.lock().await;
         let all = if let Some((_, all)) = cached.as_ref().filter(|(read_at, _)| asked_at < *read_at + EDIT_TOKENS_FRESH)
         {

@@ -1,4 +1,5 @@
-//! Stores in each site's record the departures that end its twins' tenures, and assigns late readings to those tenures.
+//! Stores departures, each of which ends a twin's tenure, in the site's record. Also assigns late readings to the
+//! tenures that have ended.
 
 use bytes::Bytes;
 use twin_automation::{
@@ -131,8 +132,8 @@ impl Batch<'_> {
     }
 }
 
-/// Ingests a box's buffered reports of a twin that has left its site. Returns the time until which the twin was
-/// watched, if it ever was.
+/// Ingests a box's buffered reports of a twin that has left its site. Returns the end of the twin's latest watched
+/// tenure in that site, or `None` if there is no such tenure.
 pub(crate) async fn take_from_box(
     leader: &Leader,
     (site, twin): (&SiteId, &TwinId),

@@ -27,8 +27,8 @@ use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
 use crate::sink_target::take_target;
 
-/// A draft copy of the definitions, to which an edit is applied instead of the registry. With `None`, the edit is
-/// stored.
+/// A draft copy of the definitions. With `Some`, an edit changes only the draft; with `None`, the edit is stored in the
+/// registry.
 pub type Draft<'a> = Option<&'a mut DefinitionSet>;
 
 /// The result of putting a definition.
@@ -298,7 +298,7 @@ impl Automation {
         self.edit_with_code(None, change).await
     }
 
-    /// Like [`Self::edit`], with the code that the change refers to.
+    /// Like [`Self::edit`], but also stores the behaviour code that `change` refers to.
     pub(crate) async fn edit_with_code<T>(
         &self,
         code: Option<&Code>,

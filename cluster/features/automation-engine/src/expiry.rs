@@ -20,7 +20,7 @@ pub(crate) async fn run(leader: &Leader) {
         if let Err(refusal) = expire_all(leader).await {
             tracing::warn!(%refusal, "failed to delete expired points of time series; retrying later");
         }
-        // The signal and the timeout both start the next round.
+        // Start the next round on the expiry signal or after the interval, whichever comes first.
         let _ = timeout(EXPIRY_INTERVAL, leader.runtime.signals.expiry.notified()).await;
     }
 }
@@ -68,8 +68,8 @@ async fn expire_site(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
         if live.1 == EXPIRY_LIVE_BLOCKS
             && let Some((_, layout)) = definitions.block_layouts().find(|(number, _)| *number == series)
         {
-            // Skip the remaining blocks up to today, which are newer. Still visit blocks that a wrong clock has dated
-            // in the future.
+            // Skip the series' remaining blocks up to today, since they are newer than the unexpired blocks just
+            // visited. Still visit blocks that a wrong clock has dated in the future.
             let today = u32::try_from(layout.block_at(leader.cell.clock().wall().get() / 1000)).unwrap_or(0);
             after = after.max(behind(&keys::block(site, series, today, None)));
         }
@@ -84,8 +84,8 @@ fn is_due(leader: &Leader, definitions: &Definitions, (site, series): (&SiteId, 
     }
 }
 
-/// Deletes the blocks that are due, and returns how many were deleted. Each block is checked inside the batch, so a
-/// point that arrives meanwhile is kept.
+/// Deletes the blocks that have expired, and returns how many were deleted. Each block is checked inside the batch, so
+/// a point that arrives meanwhile is kept.
 async fn delete(
     leader: &Leader,
     site: &SiteId,

@@ -184,8 +184,8 @@ impl Feature for Automation {
         } else if *row_type == RowType::REMOTE_MESSAGE {
             encode(&decode::<Message>(name, &value)?.restored(raise))
         } else if *row_type == RowType::QUEUE {
-            // Change the stream id, since the old lineage may have used the queue's next sequence numbers for other
-            // items.
+            // Change the stream id, since the cluster may have used the queue's next sequence numbers for other items
+            // before the restore.
             let row: QueueRow = decode(name, &value)?;
             encode(&QueueRow { stream: row.stream.wrapping_add(raise.get()), ..row })
         } else {

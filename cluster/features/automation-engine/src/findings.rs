@@ -24,7 +24,7 @@ pub enum GatewayFinding {
     Faulty {
         /// The gateways.
         gateways: Vec<GatewayName>,
-        /// The first gateway's reason, in human-readable form.
+        /// Why the first of these gateways is faulty, in human-readable form.
         reason: String,
     },
     /// There is no evidence either way, so the alarm stays as it is.
@@ -50,9 +50,9 @@ impl Automation {
 }
 
 impl AlarmRows<'_, '_> {
-    /// Opens the alarm of a lapse, or updates the open alarm. With `renews` or a higher severity, a new occurrence
-    /// supersedes the open alarm, so that people are notified again. This way an acknowledgement covers only the twins
-    /// that the person saw, and escalations and pagers need no separate restart mechanism.
+    /// Opens the alarm of a lapse, or updates the open alarm. If `renews` is set or the severity has risen, a new
+    /// occurrence supersedes the open alarm, so that people are notified again. This way an acknowledgement covers only
+    /// the twins that the person saw, and escalations and pagers need no separate restart mechanism.
     pub fn raise_lapse(&mut self, site: &SiteId, mut new: Alarm, renews: bool) {
         let mut row = self.batch.site_alarms(site);
         let may_open = self.batch.may_open(site, &row, &new.name);

@@ -79,7 +79,8 @@ async fn hand_over_alarms(leader: &Leader, site: &SiteId) -> Result<(), Refusal>
                 continue;
             }
             match leader.cell.ask::<Automation, _>(FIRST_CELL, request::Adopt { sink, items }).await {
-                // The first cell's leader runs an earlier release.
+                // `Invalid` means that the first cell's leader runs an earlier release, which does not know this
+                // request.
                 Err(refusal @ Refusal::Invalid { .. }) => {
                     tracing::warn!(%site, %refusal, "discarding the undelivered alarm messages of a deleted site");
                     return Ok(());

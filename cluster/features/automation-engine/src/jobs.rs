@@ -41,7 +41,7 @@ pub(crate) enum Job {
     Runner(usize),
     /// Forwards messages to other sites.
     Courier,
-    /// Deletes expired responses of calls.
+    /// Deletes the stored responses to calls once they have expired.
     KeptCalls,
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Interval at which the clocks of sites with deadlines are stored. A failover or a restore delays deadlines by up to
-/// this much, plus the outage.
+/// this interval, plus the downtime.
 pub const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which a cell polls for new definitions, in case it missed their announcement.
 pub const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
@@ -27,14 +27,15 @@ pub const WAKING_SITES_MAX: usize = 16;
 pub const QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum total size of a sink's queues in one cell. Beyond it, the largest queue is trimmed first.
 pub const SINK_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// The number of parts that a queue is divided into. One part is reserved for alarms, and a full queue is trimmed one
-/// part at a time.
+/// The number of equal shares that a queue's size limit is divided into. One share is reserved for alarms, and a full
+/// queue is trimmed one share at a time.
 pub const QUEUE_PARTS: u64 = 16;
 /// Maximum number of items in one delivery turn of a sink, and in one removal. Their deletions fit in one log entry.
 pub const TURN_ITEMS_MAX: usize = 4096;
 /// Maximum total size of the items in one delivery turn of a sink.
 pub const TURN_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of requests in a site's delivery turn. The requests share one read and one removal.
+/// Maximum number of requests in a site's delivery turn. The items of all these requests are read from the queue at
+/// once, and removed at once.
 pub const TURN_REQUESTS_MAX: usize = 16;
 /// Time after which a site's delivery turn starts no more requests, so that sites share a slow receiver fairly.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(100);
@@ -43,7 +44,8 @@ pub const TURNS_IN_FLIGHT: usize = 8;
 /// How many of the [`TURNS_IN_FLIGHT`] may serve sites whose delivery has failed. Limited because the requests of such
 /// sites may hang.
 pub const RETRIES_IN_FLIGHT: usize = 4;
-/// Maximum time for which a request can delay other sites' items.
+/// Maximum time for which a slow request to a sink can hold up other sites' items. Applies to requests that combine
+/// several sites, and to requests that resend open alarms.
 pub const OTHER_SITES_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// After a request that combines items of several sites fails, each site's items are sent in separate requests for this
 /// long.
@@ -55,35 +57,36 @@ pub const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 /// After a failed delivery, this many untried sites, or untried items of one site, are probed without a pause. If these
 /// probes fail too, the receiver is the likely cause.
 pub const PROBES_AT_ONCE: u32 = 2;
-/// When an item is rejected, this many of the following items are tried in order, and then the newest item. The pauses
-/// between these attempts add up to half a minute.
+/// When the receiver rejects an item, up to this many of the following items are sent in order, and then the newest
+/// item, to find out whether the receiver accepts other items. The pauses between these attempts add up to half a
+/// minute.
 pub const WITNESSES_IN_ORDER: u32 = 8;
 /// Time after which a failing item is dropped, provided that the receiver accepts other items. Long enough for a repair
 /// on the next working day.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Number of further failures after which a deleted site's message is dropped, provided that other items are accepted.
-/// Low, because the message blocks the default site's queue.
+/// Number of further failures after which a deleted site's message is dropped, provided that the receiver accepts other
+/// items. Low, because the message blocks the default site's queue.
 pub const ADOPTED_STRIKES_MAX: u32 = 2;
-/// For this long, throttling by the receiver pauses the deliveries of all sites. If throttling lasts longer, the cause
-/// may be one site's item.
+/// Period at the start of a receiver's throttling during which the deliveries of all sites are paused. If throttling
+/// lasts longer, the cause may be one site's item.
 pub const THROTTLE_WINDOW: Duration = Duration::from_secs(1);
 /// First pause after a throttled request without `Retry-After`.
 pub const THROTTLE_PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Longest interval between paced requests. For slower receivers, their `Retry-After` or the probes' backoff sets the
-/// rate.
+/// Longest interval between paced requests. If a receiver needs longer intervals, its `Retry-After` or the backoff
+/// between probes sets the rate.
 pub const PACE_INTERVAL_MAX: Duration = Duration::from_secs(20);
-/// Factor by which the interval between requests grows after throttling. It must stay below 1.25 to reach 80 % of the
-/// receiver's rate.
+/// Factor by which the interval between requests grows after throttling. Must stay below 1.25, so that deliveries reach
+/// 80 % of the receiver's rate limit.
 pub const PACE_MARGIN: f64 = 1.15;
-/// Time after which the raised interval between requests has decayed to half, as a multiple of the time lost to one
-/// throttling. Throttling then costs only a few percent of the delivery rate.
+/// Time after which the interval between paced requests has decayed to half, as a multiple of the time lost to one
+/// episode of throttling. With this value, throttling costs only a few percent of the delivery rate.
 pub const PACE_PLATEAU: f64 = 60.0;
 /// Time for which a sink's status shows its latest dropped item.
 pub const DROP_SHOWN_MS: u64 = 24 * 3600 * 1000;
 /// Maximum bytes of a deleted site's queue that one request hands over.
 pub const HANDOVER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of attempts for a request that resends open alarms. After twice as many consecutive failures, the
-/// remaining alarms wait for the next interval.
+/// remaining alarms wait for the next periodic resend.
 pub const ALERT_REPEAT_ATTEMPTS: u32 = 2;
 /// Interval at which open alarms are resent to Alertmanager, which by default resolves an alert after five minutes
 /// without an update.
@@ -99,13 +102,14 @@ pub const ROUND_TWINS_MAX: usize = 128;
 /// Maximum number of turns, one per twin, that are sent to the runner in one batch. Batching saves a round trip on the
 /// runner's pipe for each turn.
 pub const BATCH_TURNS_MAX: usize = 32;
-/// Maximum number of one twin's items in a round. If the twin changes meanwhile, all of them run again.
+/// Maximum number of one twin's mailbox items in a round. If the twin changes before the results are committed, all of
+/// these items run again.
 pub const TWIN_ITEMS_MAX: usize = 64;
 /// Maximum bytes of mail that are read at once for one twin, or for one destination site.
 pub const MAIL_READ_BYTES_MAX: usize = 64 * 1024;
-/// The runner's CPU time after which a round starts no more turns, so that slow code does not delay finished results or
-/// other twins for long. If wall time were limited instead, a busy machine would commit once per turn, and a twin with
-/// many senders would fall ever further behind.
+/// Limit on the runner's CPU time per round. Once it is reached, the round starts no more turns, so that slow code does
+/// not delay finished results or other twins for long. If wall time were limited instead, a busy machine would commit
+/// once per turn, and a twin with many senders would fall ever further behind.
 pub const ROUND_TIME_MAX: Duration = Duration::from_millis(20);
 /// Bytes of output after which a round starts no more turns. Ensures that the items that a round discards fit in one
 /// log entry.
@@ -127,7 +131,7 @@ pub const TWIN_CALLS_BYTES_MAX: usize = 1024 * 1024;
 pub const SITE_CALLS_BYTES_MAX: usize = 4 * TWIN_CALLS_BYTES_MAX;
 /// Maximum total size of the waiting calls in a cell.
 pub const CALLS_BYTES_MAX: usize = 8 * SITE_CALLS_BYTES_MAX;
-/// Interval at which the expired responses of calls are deleted.
+/// Interval at which the stored responses to calls are deleted if they have expired.
 pub const KEPT_CALLS_EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of kept calls that are deleted at once. Their keys fit in one log entry.
 pub const KEPT_CALLS_PAGE: usize = 1024;
@@ -168,8 +172,8 @@ pub const ALARM_REASON_BYTES_MAX: usize = 100;
 
 /// Interval at which expired blocks of series are deleted. A block spans at least 48 minutes.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Expiry skips a series' newer blocks once this many block numbers have had no expired block. More than one, since a
-/// few blocks may have been written under a wrong clock.
+/// Number of a series' block numbers that expiry must find without an expired block before it skips the series' newer
+/// blocks. More than one, since a few blocks may have been written under a wrong clock.
 pub const EXPIRY_LIVE_BLOCKS: u32 = 8;
 
 /// Maximum number of tags per site. Every node reads the tags of all sites to find the sites of a role.
@@ -202,8 +206,8 @@ pub const NOTES_MAX: usize = 16;
 /// Maximum number of days in a report.
 pub const REPORT_DAYS_MAX: usize = 400;
 
-/// Maximum number of rows in a report. Each device-day, gapless sequence of readings, alarm and note is one row. Fits
-/// 250 fridges for 400 days, in about 10 MB of JSON.
+/// Maximum number of rows in a report. One row is counted for each day of each device, each gapless sequence of
+/// readings, each alarm and each note. Fits 250 fridges for 400 days, in about 10 MB of JSON.
 pub const REPORT_ROWS_MAX: usize = 100_000;
 
 /// Maximum number of a twin's departures that are searched for the tenure of a late reading. Far more departures than a
@@ -214,8 +218,8 @@ pub const DEPARTURES_SEARCHED_MAX: usize = 64;
 pub const SWAPS_MAX: usize = 8;
 /// How long the notification feature's list of undelivered steps stays valid. The list is renewed every few seconds.
 pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);
-/// How long turns cache the result that a node is too old for a feature. Long enough to repeat the turn that needed the
-/// feature.
+/// How long the leader caches the finding that some node is too old for the many-reminders feature. Long enough to
+/// rerun the turn that needed the feature.
 pub const NODES_TOO_OLD_KEPT: Duration = Duration::from_secs(5);
 /// Maximum time for which a round waits for other cells on behalf of one of its twins. After that, the request
 /// continues in the background, and the twin is retried.
@@ -223,8 +227,8 @@ pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Timeout for creating a twin for a message. Below [`CELL_TIMEOUT`], so that the sender gets the receipts of its other
 /// messages.
 pub const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum length of a site's closure, and maximum time until the site opens, both in days. A mistyped year must not
-/// silence a store's alarms.
+/// Maximum length of a site's closure, and maximum time until the site's opening date, both in days. Prevents a
+/// mistyped year from silencing a store's alarms.
 pub const CLOSURE_DAYS_MAX: i64 = 92;
 /// Maximum number of closures that a site keeps for its report.
 pub const CLOSURES_MAX: usize = 32;

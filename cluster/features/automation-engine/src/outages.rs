@@ -118,7 +118,7 @@ impl Batch<'_> {
         self.store_site_alarms(site, row);
     }
 
-    /// Opens the outage alarms that are due. Stores the site's clock while any outage is not due yet.
+    /// Opens the outage alarms that are due. Also stores the site's clock, if some outage's alarm is not due yet.
     pub(crate) fn review_outages(&mut self, site: &SiteId) {
         let mut row = self.site_alarms(site);
         if row.outages.iter().any(|outage| outage.due > self.runtime.site_time(site)) {

@@ -41,7 +41,7 @@ record! {
         pub(crate) alarm_bytes: u64,
         /// Items dropped so far.
         pub(crate) dropped: u64,
-        /// The part of `dropped` that has been reported to the receiver.
+        /// How many of the `dropped` items have been reported to the receiver.
         pub(crate) reported: u64,
         /// The sequence number of the latest item that reports the opening of a critical alarm.
         pub(crate) last_critical: Option<u64> = None,
@@ -52,7 +52,7 @@ record! {
     }
 }
 
-/// How far a site's queue has progressed through its alarm items, which leave the queue in order.
+/// The delivery progress of the alarm items in a site's queue. Alarm items leave the queue in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueProgress {
     /// Alarm items from this sequence number on are still queued.

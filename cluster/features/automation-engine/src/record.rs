@@ -26,16 +26,16 @@ use crate::jobs::{Leader, pause};
 use crate::keys::{self, FAMILY};
 use crate::limits::{EXPIRY_INTERVAL, NOTES_MAX, PAGE, RECORD_BYTES_MAX, RECORD_KEEP_MS, RECORD_TRIM_BYTES};
 
-/// The alarm number of the note that records a twin's removal from alarm rules. No alarm has this number, so earlier
-/// releases skip the entry.
+/// The reserved alarm number under which notes about a twin's removal from alarm rules are stored. No alarm has this
+/// number, so earlier releases skip these entries.
 pub(crate) const REMOVAL_NUMBER: u64 = 0;
-/// The alarm number of the note that records a change of a twin's limit, offset or site. No alarm has this number
-/// either.
+/// The reserved alarm number under which notes about a change of a twin's limit, offset or site are stored. No alarm
+/// has this number.
 pub(crate) const ADJUSTMENT_NUMBER: u64 = u64::MAX;
 
 record! {
     pub(crate) struct RecordRow {
-        /// When the entry was last changed, on the site's clock, so that a wrong wall clock cannot expire it.
+        /// When the entry was last changed, on the site's clock, so that a wrong wall clock cannot expire the entry.
         written: SiteTime,
         pub(crate) entry: RecordEntry,
     }

@@ -62,7 +62,7 @@ pub(crate) struct Runtime {
 pub(crate) struct Signals {
     /// Sinks were added or removed.
     pub(crate) jobs: Notify,
-    /// A site has an earlier deadline.
+    /// A site's earliest deadline has moved to an earlier time.
     pub(crate) deadline: Notify,
     /// The stored rows have changed in ways that the ledger does not reflect.
     pub(crate) reload: Notify,
@@ -253,7 +253,7 @@ impl TurnHook for Runtime {
     }
 
     fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects> {
-        // Until all nodes are known to support automation, none of its rows may be written.
+        // Until all nodes are known to support automation, no automation rows may be written.
         if matches!(&command, TwinCommand::Hook(request) if request.class != HookRequestClass::Read && !self.is_active())
         {
             turn.answer(Err(owner_changed()));

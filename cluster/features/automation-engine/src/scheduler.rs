@@ -93,8 +93,7 @@ async fn wake_twins(leader: &Leader) {
             continue;
         }
 
-        // When this returns, all wake-up rows that were written before `take_due_sites` returned their site are
-        // applied.
+        // Wait until all wake-up rows that were written before the call to `take_due_sites` are applied.
         let confirmed = leader.runtime.lead.confirmed().await;
         let wake = async |site: SiteId| {
             let next = if confirmed.is_ok() { wake_site(leader, &site).await } else { Err(()) };
@@ -148,7 +147,7 @@ async fn wake_site(leader: &Leader, site: &SiteId) -> Result<Option<SiteTime>, (
     for ((due, twin), answer) in page.iter().zip(leader.ask_twins(requests.collect()).await) {
         match answer {
             Ok(_) => {}
-            // A recovery may have kept the site's row, but not the twin.
+            // A recovery may have kept the wake-up row, but lost its twin.
             Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => {
                 orphans.push(RowChange::delete(FAMILY, keys::wake_up(site, *due, twin)));
             }

@@ -58,8 +58,8 @@ impl Batch<'_> {
         }
     }
 
-    /// Adds a point to its series block. `incarnation` is set if the point belongs to the twin's current incarnation,
-    /// and is then stored in the block.
+    /// Adds a point to its series block. If the point belongs to the twin's current incarnation, the caller passes that
+    /// `incarnation`, which the block records.
     pub(crate) fn add_to_block(
         &mut self,
         (site, twin): (&SiteId, &TwinId),
@@ -88,8 +88,8 @@ impl Automation {
         let mut all = self.ask_twin(twin, limit, twin_request::Series).await?;
         all.retain(|series| name.is_none_or(|name| series.name == *name));
 
-        // Read the stored points after the unfinished steps. A step that completed in between appears in both reads,
-        // and the duplicates are merged.
+        // Read the stored points only after reading the unfinished steps. A step that completed in between appears in
+        // both reads, and the duplicates are merged.
         let id = twin.clone();
         let read = move |Leader { cell, .. }: &Leader| {
             let row: SeriesPoints = keys::read(cell.reader(), &RowType::SERIES.twin_key(&id))?.unwrap_or_default();

@@ -54,8 +54,8 @@ impl Batch<'_> {
     ) {
         let mut row = self.site_alarms(site);
         let entry = (rule, gateway);
-        // Gateways beyond the limit are not tracked. Such a gateway opens a new alarm once the tracked gateways have
-        // reconnected.
+        // Gateways beyond the limit are not tracked. If an untracked gateway is still offline after the tracked
+        // gateways have reconnected, it opens a new alarm.
         if row.gateways.contains(&entry)
             || row.gateways.iter().filter(|(rule, _)| *rule == entry.0).count() >= GATEWAYS_WATCHED_MAX
         {

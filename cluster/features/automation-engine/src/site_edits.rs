@@ -39,7 +39,7 @@ impl Automation {
             Ok::<_, Refusal>(policy)
         };
         let policy = runtime.write(write).await?;
-        // A refusal commits nothing, so it needs the same leadership confirmation as a read.
+        // A refused change commits nothing, so confirm the leadership before answering, as a read does.
         runtime.lead.confirmed().await?;
         Ok(policy?)
     }
@@ -84,7 +84,8 @@ impl Automation {
 }
 
 impl Batch<'_> {
-    /// Adds an edit to its site's list. If the ring buffer for its outcome is full, it replaces the oldest edit there.
+    /// Adds an edit to its site's list. If the ring buffer for the edit's outcome is full, the edit overwrites the
+    /// oldest entry.
     pub(crate) fn record_edit(&mut self, site: &SiteId, record: &EditRecord) {
         let key = keys::of_site(&RowType::SITE_EDIT, site);
         let is_overruled = record.outcome.overruling().is_some();

@@ -60,13 +60,13 @@ record! {
 }
 
 record! {
-    /// The steps of one notification policy in one cell that have reached nobody, although their alarms are still open,
-    /// unmuted and unacknowledged.
+    /// The undelivered steps of one notification policy in one cell: steps that have reached nobody, although their
+    /// alarms are still open, unmuted and unacknowledged.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct UndeliveredSteps {
         /// The number of the policy's definition.
         pub policy: u64,
-        /// The number of such steps.
+        /// The number of undelivered steps.
         pub steps: u64,
         /// The age of the oldest step, in milliseconds.
         pub oldest_ms: u64,
@@ -207,8 +207,8 @@ impl Automation {
         leader.runtime.lead.confirmed().await?;
         let sites_to_sweep = leader.blocking(unswept_sites).await?.len() as u64;
         if sites_to_sweep > 0 {
-            // Wake the sweep: a new site counts as unswept until then, even though its twins were evaluated when they
-            // were created.
+            // Wake the sweep task: a new site counts as unswept until that task has visited it, even though its twins
+            // were evaluated when they were created.
             leader.runtime.signals.sweep.notify_one();
         }
         let mut sinks = self.sink_status();

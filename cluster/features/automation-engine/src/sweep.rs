@@ -65,7 +65,7 @@ async fn sweep_site(leader: &Leader, site: &SiteId, swept: u64) -> Result<(), Re
     let definitions = leader.runtime.definitions();
     let epoch = leader.cell.site_epoch(site)?;
     let profile_revision = profile_revision(&leader.cell, &definitions, site)?;
-    // Once this returns, all twins that were created or changed under the previous definitions are visible to reads.
+    // Wait until all twins that were created or changed under the previous definitions are visible to reads.
     leader.runtime.lead.confirmed().await?;
 
     let mut after = None;
@@ -128,8 +128,8 @@ fn affected_twins(
         let head = read(Family::TwinHead, id)?;
         let stored = StoredTwin { head: head.as_deref(), ..StoredTwin::default() };
 
-        // Wake twins with a fault, since it may have been declared before automation was activated, or before a series
-        // read the value.
+        // Wake twins with a fault, since the fault may have been declared before automation was activated, or before
+        // any series read the faulty value.
         let has_fault =
             || stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| stored.declared.has_fault()));
         // Wake a twin whose agenda is unreadable, since its turn resets the agenda.
@@ -139,7 +139,7 @@ fn affected_twins(
         let is_affected = |agenda: Agenda| {
             definitions.affect(fields, &agenda, swept) || has_new_profile && definitions.may_affect(fields, &agenda)
         };
-        // Wake polled devices that have a kept series, since they may report nothing for days.
+        // Wake the twins of polled devices that a kept series selects, since such devices may report nothing for days.
         let is_polled = || {
             stored.availability().is_ok_and(|stored| {
                 stored.is_some_and(|stored| stored.declared.state == Some(AvailabilityState::Polled))

@@ -127,7 +127,8 @@ impl Automation {
             batch.act_on_site_alarm(site, (action, &selector), Note { at: self.cell.clock().wall(), by, text })
         };
         let alarm = runtime.write(act).await?;
-        // A refusal or an absent alarm commits nothing, so it needs the same leadership confirmation as a read.
+        // Nothing is committed if the request is refused or the alarm is absent, so confirm the leadership before
+        // answering, as a read does.
         runtime.lead.confirmed().await?;
         Ok(alarm?.map(|alarm| with_notes(self.cell.reader(), ListedAlarm { site: site.clone(), twin: None, alarm })))
     }

@@ -25,7 +25,7 @@ use crate::model::{ChangeRow, ChangeTwinRow};
 use crate::site_cursors::SiteCursor;
 use crate::stored::{about, commit_in_parts, twin_row};
 
-/// An order to change the next waiting twins of a site.
+/// A request to apply a change to a site's next batch of waiting twins.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SiteChangeOrder {
     pub(crate) id: ChangeId,
@@ -37,7 +37,7 @@ pub struct SiteChangeOrder {
     pub(crate) calls_max: usize,
 }
 
-/// An order to patch the next waiting twins of several sites.
+/// A request to patch the next batch of waiting twins in each of several sites.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PatchOrder {
     pub(crate) id: ChangeId,
@@ -77,8 +77,8 @@ impl Changes {
         Ok(unfinished)
     }
 
-    /// Reads the twins for the next step, an equal share from each site. Also returns the cursors of the unfinished
-    /// sites. Refused if a site is moving or is in another cell.
+    /// Reads the waiting twins for the next step, an equal share from each site. Also returns the cursors of the
+    /// unfinished sites. Refused if a site is moving or is in another cell.
     async fn next_twins(
         &self,
         number: u64,

@@ -47,8 +47,8 @@ pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
     features.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
 }
 
-/// Checks a line of a list. A line must not set an AWS job, because a restore recognises changes that set jobs by their
-/// plan alone.
+/// Checks one line of a change's list of twins. A line must not set an AWS job, because a restore looks only at a
+/// change's plan to find out whether the change sets jobs.
 pub(crate) fn check_line(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
     if desired.is_some_and(aws::sets_job) {
         return Err(aws::refuse_job());

@@ -24,8 +24,8 @@ use crate::model::{RolloutOptions, TwinEvidence};
 pub(crate) struct ConfirmationRules {
     applied_if: Option<ParsedQuery>,
     failed_if: Option<ParsedQuery>,
-    /// Whether the wave is waiting at a gate. If so, a device that is declared offline does not count as having
-    /// confirmed content, since the new firmware image may have hung it.
+    /// Whether the wave is waiting at a gate. If so, a device that received content and is declared offline does not
+    /// count as having confirmed the change, since new firmware may have hung the device.
     pub(crate) is_at_gate: bool,
     /// Set once a twin names content that this node's copy of the registry lacks.
     pub(crate) has_unknown_content: Cell<bool>,
@@ -74,7 +74,7 @@ impl ConfirmationRules {
                 has_content = true;
                 let reported = stored.value(SectionKind::Reported, &property.path).map_err(readable)?;
                 evidence.has_unreported_content |= reported != Some(desired);
-                // A revert never restores an earlier job.
+                // A revert never restores an earlier AWS job, so a job does not need a previous value.
                 lacks_previous |=
                     !is_in_job(&property.path) && property.before.as_ref().is_some_and(|before| before.value.is_none());
             }

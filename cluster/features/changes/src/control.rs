@@ -148,7 +148,7 @@ impl Changes {
         Ok(ChangeView::new(id.clone(), row))
     }
 
-    /// Pauses a change. The steps in flight still complete, which affects a few hundred twins.
+    /// Pauses a change. The steps in flight still complete, so a few hundred more twins may be changed.
     ///
     /// # Errors
     /// [`ChangeError::NotFound`], [`ChangeError::Over`]
@@ -185,7 +185,7 @@ impl Changes {
         let resumed = self.update_unless_over(id, |row| {
             match row.hold.take() {
                 Some(PauseReason::Rule(_)) => row.is_overruled = true,
-                // A script that pauses and resumes all changes must not approve a wave.
+                // Keep waiting for approval: a script that pauses and resumes all changes must not approve a wave.
                 Some(PauseReason::Asked) if row.stage == ChangeStage::Approving => {
                     row.hold = Some(PauseReason::Approval);
                 }

@@ -35,7 +35,8 @@ impl Changes {
     #[boxed_future]
     pub async fn counts(&self, id: &ChangeId) -> Result<Arc<ChangeCounts>, ChangeError> {
         self.cell.confirm_committed().await?;
-        // Read the resume counter before the row, so that a count is never attributed to a later pause.
+        // Read the resume counter before the row, so that cached counts are never mistaken for the counts of a later
+        // pause.
         let resumes = self.state.resumes.load(Ordering::SeqCst);
         let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
 
@@ -93,9 +94,9 @@ impl Changes {
         wanted.iter().filter_map(|change| Some((change.0.clone(), cached(self, change)?.counts.total))).collect()
     }
 
-    /// Counts the twins that have no previous content for a revert of the change to restore. Returns `None` if the
-    /// change's `desired` names no content, or if counting takes longer than [`LISTED_COUNTS_WAIT`], which bounds the
-    /// delay of a revert.
+    /// Counts the twins that had no previous content, so that reverting the change has nothing to restore for them.
+    /// Returns `None` if the change's `desired` names no content, or if counting takes longer than
+    /// [`LISTED_COUNTS_WAIT`], which bounds the delay of a revert.
     pub async fn count_without_previous(&self, id: &ChangeId) -> Option<u64> {
         let row = self.change_row(id).ok()?.filter(|row| !row.plan.contents().is_empty())?;
         let counts = timeout(LISTED_COUNTS_WAIT, self.count_change(id, &row, None)).await.ok()?.ok()?;
@@ -148,14 +149,15 @@ impl Changes {
 
         for (shares, (tallies, mut late)) in by_cell.into_values().zip(answers) {
             for ((site, share), mut tally) in shares.into_iter().zip(tallies) {
-                // A site that was deleted and recreated in another cell has no rows there.
+                // Count twins without a row as gone: a site that was deleted and recreated in another cell has no rows
+                // there.
                 tally.gone += share.twins.saturating_sub(tally.twins());
                 let overdue = self.overdue_twins(row, &site, share.wave, &tally);
                 if row.is_overdue(share.wave) {
                     tally.reject_unconfirmed(overdue);
                 }
-                // Relabel late twins only if all of the site's unconfirmed twins are overdue. Otherwise the counts do
-                // not say which twins are.
+                // Relabel the listed late twins as rejected only if all of the site's unconfirmed twins are overdue.
+                // Otherwise the counts do not say which of them are overdue.
                 if tally.overdue > 0 && tally.unconfirmed == 0 {
                     for twin in late.iter_mut().filter(|twin| twin.site == site && twin.reason == UNCONFIRMED) {
                         TwinRolloutState::Rejected.name().clone_into(&mut twin.state);
@@ -212,7 +214,7 @@ impl Changes {
         if row.begun_at == WallTime::default() {
             return;
         }
-        // Start every wave at zero, since a wave may have no sites.
+        // Initialise the counts of every wave to zero, since a wave may have no sites.
         let counted = wave.map_or(0..=row.wave, |wave| wave..=wave);
         let mut waves: BTreeMap<u32, ChangeTwinCounts> =
             counted.map(|wave| (wave, ChangeTwinCounts::default())).collect();

@@ -81,7 +81,7 @@ impl ChangeDriver {
     #[boxed_future]
     async fn next_step(&self, id: &ChangeId, site_hold: &mut Option<SiteHold>) -> Result<ChangeDriverStep, Refusal> {
         let held = site_hold.take();
-        // Once this returns, earlier proposals are either applied or lost for good, so the rows show which twins are
+        // Wait until earlier proposals are either applied or lost for good, so that the rows show which twins are
         // changed.
         self.lead.confirmed().await?;
         let Some(row) = self.changes.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
@@ -187,8 +187,8 @@ impl ChangeDriver {
                 return Ok(ChangeDriverStep::Next);
             }
 
-            // Save the elapsed time, so that a later leader continues from it. Counts also read it from the row, to
-            // tell which devices are overdue.
+            // Save the elapsed waiting time, so that a later leader continues from it. Counting the twins also needs
+            // the saved time, to tell which devices are overdue.
             let has_time_ended = !has_waited && waited() >= wait_ms;
             if has_time_ended || clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
                 let kept = |row: &mut ChangeRow| {
@@ -273,7 +273,7 @@ impl ChangeDriver {
         Ok(None)
     }
 
-    /// Pauses a change, unless its state has changed meanwhile.
+    /// Pauses a change for the reason `why`, unless `is_same` finds that its state has changed meanwhile.
     pub(crate) async fn stop_by_rule(
         &self,
         id: &ChangeId,

@@ -67,8 +67,8 @@ impl ChangeDriver {
         Ok(ChangeDriverStep::Next)
     }
 
-    /// Asks a cell to find a page of a change's twins. Returns how many are new, and the cursor of the next page.
-    /// Returns `None` if no search is needed.
+    /// Asks a cell to find a page of a change's twins. Returns the number of newly found twins, and the cursor of the
+    /// next page. Returns `None` if no search is needed.
     async fn find_page(
         &self,
         row: &ChangeRow,
@@ -132,8 +132,8 @@ impl ChangeDriver {
         let begun = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage && now.hold.is_none();
             (now.stage, now.twins, now.begun_at) = (row.first_stage_of_wave(), twins, begun_at);
-            // Re-enable the rollout rule: a pause that was overruled before the first wave did not concern that wave's
-            // devices.
+            // Re-enable the rollout rule: overruling a pause before the first wave began must not waive the rule for
+            // that wave.
             now.is_overruled = false;
             goes
         };

@@ -20,8 +20,8 @@ pub const CHANGES_RECENT_MAX: usize = 1000;
 /// Number of the newest ended changes whose per-twin state is retained regardless of age, so that a clock that jumps
 /// ahead cannot delete it.
 pub const CHANGES_WHOLE_MAX: usize = 16;
-/// Maximum number of twins whose state is retained, summed over all ended changes. The newest change is always
-/// retained. Each twin takes about 100 bytes on every node.
+/// Maximum number of twins whose state is retained, summed over all ended changes. The newest change's state is
+/// retained even if it exceeds this limit. Each twin takes about 100 bytes on every node.
 pub const CHANGES_WHOLE_TWINS_MAX: u64 = 10_000_000;
 /// Maximum number of twins in a change.
 pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
@@ -29,8 +29,8 @@ pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
 pub const CHANGE_GATHERED_TWINS: usize = 4096;
 /// Maximum number of a change's twins that are in flight at a time: as many as a busy disk commits in a few rounds.
 pub const CHANGE_TWINS_AT_ONCE_MAX: usize = 256;
-/// Maximum number of sites in one step of a wave. With 16 twins from each site, 500 sites stay within
-/// [`CHANGE_PASS_WINDOW_TWINS`].
+/// Maximum number of sites in one step of a wave. A full step then takes 16 twins from each site, so one round over 500
+/// sites stays within [`CHANGE_PASS_WINDOW_TWINS`].
 pub const CHANGE_STEP_SITES_MAX: usize = 16;
 /// Number of twins that a count reads in one round over all sites, before it returns to the first site. The database
 /// pages of that many twins fit into the state file's cache.
@@ -43,10 +43,10 @@ pub const CHANGE_COUNT_PAGE_TWINS_MIN: usize = 16;
 pub const CHANGE_PAGES_PASSED_MAX: usize = 16;
 /// Timeout of a change's task on another cell's leader: counting ten million twins takes minutes on a small machine.
 pub const CHANGE_TASK_TIMEOUT: Duration = Duration::from_secs(600);
-/// A task accepts no more list values once they reach this size, in bytes of JSON. Well below the size limit of a
-/// message between nodes.
+/// Size at which a task's batch of list values is full, in bytes of JSON. Well below the size limit of a message
+/// between nodes.
 pub const CHANGE_TASK_BYTES: usize = 1024 * 1024;
-/// How long a part of a list waits for a moving site: longer than it takes to cancel a stalled move.
+/// How long the upload of a list's part waits for a moving site. Longer than it takes to cancel a stalled move.
 pub const CHANGE_LIST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of one change's method calls in flight, over all cells, so that a change that reboots all devices
 /// takes down only some of them at a time.
@@ -60,8 +60,8 @@ pub const CHANGE_CALLS_OF_GATEWAY_MAX: usize = 128;
 /// Maximum number of tasks sent to cells for one page of `devices.jobs`. A page with few matches ends early, and the
 /// next page continues.
 pub const DEVICE_JOBS_TASKS_MAX: usize = 64;
-/// A leader refuses to start scheduled changes if its clock is this far from the other nodes' clocks. Far more than the
-/// drift of synchronised clocks.
+/// Clock offset from the other nodes at which a leader refuses to start scheduled changes. Far more than the drift of
+/// synchronised clocks.
 pub const CHANGE_CLOCK_OFFSET_MS_MAX: u64 = 60_000;
 /// Interval at which a change's progress is checked.
 pub const CHANGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ pub const CHANGE_COUNTS_AGE_MAX: Duration = Duration::from_secs(10);
 pub const CHANGE_SAMPLES_MAX: usize = 120;
 /// Interval at which a wave's elapsed waiting time is saved: a new leader repeats at most this much of the wait.
 pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
-/// Default time for the devices of a wave to answer: sleeping radio labels answer within minutes.
+/// Default settle time: how long the devices of a wave have to answer. Sleeping radio labels answer within minutes.
 pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of contents that one change prefetches: as many as a gateway fetches at a time.
 pub const CHANGE_PREFETCH_CONTENTS_MAX: usize = 8;
@@ -97,9 +97,11 @@ pub const LIST_PART_TWINS: usize = 512;
 
 /// Number of the newest changes for which the list of all changes includes counts.
 pub const LISTED_COUNTS_MAX: usize = 20;
-/// How long a count for the list of changes is cached, as a multiple of the count's duration, so that polling is cheap.
+/// How long a change's counts are cached for the listing of all changes, as a multiple of the time that counting took,
+/// so that polling is cheap.
 pub const LISTED_COUNT_PAUSE_TIMES: u32 = 100;
 /// Maximum wait for the counts in the list of changes. Slower counts appear in a later response.
 pub const LISTED_COUNTS_WAIT: Duration = Duration::from_secs(2);
-/// How long a new list waits for the cells to delete the rows of replaced lists. The deletion continues afterwards.
+/// How long a new list upload waits for the cells to delete the rows of replaced lists. After that, the upload proceeds
+/// even if the deletion is unfinished.
 pub const LIST_SWEEP_WAIT: Duration = Duration::from_secs(2);

@@ -1,9 +1,9 @@
-//! Gives each change an order, a number that increases with each start, and publishes the range of the open changes'
-//! orders. See [`twin_core::later_writes`].
+//! Gives each change an *order*, a sequence number that increases with each change that starts, and publishes the range
+//! of the open changes' orders. See [`twin_core::later_writes`].
 //!
-//! **Invariant:** a change gets its order in the log entry that publishes the order. So every write after that entry is
-//! recorded with this order or a higher one. In a cell other than the first, this holds once its leader's copy of the
-//! registry has the entry.
+//! **Invariant:** a change gets its order in the log entry that publishes the order. So every write to a twin after
+//! that entry is recorded with this order or a higher one. In a cell other than the first, this holds once its leader's
+//! copy of the registry has the entry.
 
 use twin_cluster::feature::OpenChangeRange;
 use twin_cluster::rows::encode;

@@ -1,4 +1,4 @@
-//! Finds the open change that has yet to reach a twin.
+//! Finds an open change that may still patch a given twin.
 
 use twin_cluster::rows::unreadable;
 use twin_core::ids::{ChangeId, SiteId, TwinId};

@@ -35,7 +35,7 @@ record! {
     }
 }
 
-/// A request that the gateways in some of a cell's sites fetch contents and keep them cached.
+/// A request for the gateways in some of a cell's sites to fetch contents and keep them cached.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PrefetchOrder {
     id: ChangeId,
@@ -80,8 +80,8 @@ impl Changes {
             }
         }
 
-        // Record the prefetch only after sending it. If the request reached a cell after the change had ended,
-        // `end_prefetches` then ends it again.
+        // Record the prefetch only after sending the request. If the change ended before the request reached a cell,
+        // `end_prefetches` will then end that late prefetch too.
         self.state.prefetching.lock().insert(id.clone());
         Ok((progress, has_all))
     }
@@ -118,8 +118,8 @@ impl ChangeDriver {
         let waited_ms = || row.prefetched_ms.saturating_add(elapsed().as_millis() as u64);
         let is_same = |now: &ChangeRow| now.hold.is_none() && (now.wave, &now.stage) == (row.wave, &row.stage);
 
-        // Earlier waves can still fail during a long prefetch, so count them again. Counting also tracks the settle
-        // time of their stores that came online late.
+        // Earlier waves can still fail during a long prefetch, so count their twins again. Counting also tracks the
+        // settle time of stores in those waves that came online late.
         if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
             return self.stop_by_rule(id, why, is_same).await;
         }
@@ -169,8 +169,8 @@ impl ChangeDriver {
         Ok(shares.into_iter().filter(|(_, share)| share.wave == wave).map(|(site, _)| site).collect())
     }
 
-    /// The sites that the first wave would have if the change started now. The query is not repeated once it has found
-    /// any sites.
+    /// The sites that the first wave would have if the change started now. Once the query has found any sites, later
+    /// calls reuse its result.
     async fn likely_first_sites(&self, id: &ChangeId, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
         let known = self.changes.prefetched(id);
         if !known.is_empty() {

@@ -88,7 +88,7 @@ impl Changes {
         let ended = rows.iter().filter(|(_, other)| other.is_over() && other.number > number).count();
         if is_forgotten(row, ended, now) {
             self.delete_change_rows(lead, cluster_family::change_sites(number).to_vec()).await?;
-            // Deleted last, since the change's number must not be reused while its other rows exist.
+            // Delete the change's own row last, since its number must not be reused while its other rows exist.
             lead.commit_rows(vec![RowChange::delete(Family::Cluster, cluster_family::change(id))]).await?;
             self.state.counted.lock().remove(id);
         }

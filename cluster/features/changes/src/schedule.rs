@@ -13,8 +13,8 @@ use crate::limits::{CHANGE_CHECK_INTERVAL, CHANGE_CLOCK_OFFSET_MS_MAX};
 use crate::model::{ChangeRow, ChangeStage};
 
 impl ChangeDriver {
-    /// Waits for a change's `start_at`. Pauses the change if this node's clock is skewed, and the start time has come
-    /// by its clock or by the other nodes' clocks. Returns `None` if the change may start.
+    /// Waits for a change's `start_at`. Returns `None` if the change may start. If this node's clock is skewed, pauses
+    /// the change as soon as either this clock or the other nodes' clocks reach the start time.
     pub(crate) async fn wait_for_start(
         &self,
         id: &ChangeId,
@@ -54,8 +54,8 @@ impl ChangeDriver {
 }
 
 /// Returns how many milliseconds this node's clock is ahead (negative if behind), if it differs too much from a
-/// majority of the clocks in `others`. Those clocks were read between `asked` and `answered` on this node's clock, so a
-/// slow response does not count as skew.
+/// majority of the clocks in `others`. Those clocks were read between `asked` and `answered` on this node's clock. Any
+/// time in that range counts as zero skew, so a slow response is not mistaken for skew.
 fn ahead_of_most(asked: WallTime, answered: WallTime, others: &[WallTime]) -> Option<i64> {
     let ahead = |other: &WallTime| other.get().max(asked.get()).min(answered.get()).saturating_sub(other.get());
     let mut far: Vec<i64> =

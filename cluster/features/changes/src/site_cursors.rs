@@ -17,7 +17,7 @@ use twin_storage::families::cluster::change_twins_of;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SiteCursor {
     pub(crate) site: SiteId,
-    /// The key of the last row that was passed; `None` at the start.
+    /// The key of the last row that the pass has visited; `None` at the start.
     pub(crate) after: Option<Bytes>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) enum PassOrder {
 pub(crate) struct SiteCursors {
     change: u64,
     order: PassOrder,
-    /// Each cursor, keyed by the id of the last twin that it has passed. The id is left empty for
+    /// Each cursor, keyed by the id of the last twin that it has visited. The id is left empty for
     /// [`PassOrder::BySite`].
     open: BTreeSet<(Bytes, SiteCursor)>,
     /// Deferred sites, which are visited after all other sites.
@@ -65,8 +65,8 @@ impl SiteCursors {
         self.open.insert((Bytes::copy_from_slice(twin), cursor));
     }
 
-    /// Puts back the cursor of a site that cannot advance now. In a pass by twin id it goes last, so that the other
-    /// sites are not left half done.
+    /// Puts back the cursor of a site that cannot advance now. In a pass by twin id, the cursor goes to the end of the
+    /// queue, so that the other sites are not left half done.
     pub(crate) fn defer(&mut self, cursor: SiteCursor) {
         match self.order {
             PassOrder::BySite => self.push(cursor),

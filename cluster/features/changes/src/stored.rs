@@ -40,11 +40,11 @@ pub struct ChangesState {
     pub(crate) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
     /// Number of times that any change was resumed or approved on this node. Distinguishes one pause from the next.
     pub(crate) resumes: AtomicU64,
-    /// Held while counts are renewed for the list of all changes.
+    /// Held while the counts for the listing of all changes are refreshed.
     pub(crate) recounting: tokio::sync::Mutex<()>,
-    /// Earlier counts, by the number of the change.
+    /// Each change's progress samples, keyed by change number.
     pub(crate) timelines: Mutex<BTreeMap<u64, ChangeProgressTimeline>>,
-    /// The sites of open changes that have pending or unconfirmed twins, by the number of the change.
+    /// For each open change, keyed by its number: the count history of each site that has pending or unconfirmed twins.
     pub(crate) unconfirmed: Mutex<HashMap<u64, HashMap<SiteId, UnconfirmedHistory>>>,
     /// The latest progress of each site that a change has asked to prefetch.
     pub(crate) prefetched: Mutex<HashMap<ChangeId, BTreeMap<SiteId, SitePrefetch>>>,

@@ -80,7 +80,8 @@ twin_core::requests! {
         EndPrefetch(ChangeId) -> () { Prefetched(_) => () },
         /// Patch a batch of twins in each of several sites. A node of an earlier release refuses this task.
         PatchSites(Box<PatchOrder>) -> Vec<SiteCursor> { PatchedSites(unfinished) => unfinished },
-        /// Count like [`Self::CountBy`], for a wave that waits at a gate: an offline device does not confirm content.
+        /// Count like [`Self::CountBy`], for a wave that waits at a gate: an offline device does not count as having
+        /// confirmed content.
         CountAtGate { number: u64, sites: Vec<SiteId>, options: RolloutOptions }
             -> (Vec<ChangeTwinCounts>, Vec<LateTwin>) { Counted { tallies, late } => (tallies, late) },
     }

@@ -51,7 +51,7 @@ pub enum ChangeState {
     Preparing,
     /// Twins are being changed, or the change is waiting for their devices to answer.
     Running,
-    /// The change waits for the back office.
+    /// The change is paused until the back office resumes or approves it.
     Paused,
     /// The change has run through all of its waves.
     Completed,
@@ -123,7 +123,8 @@ pub struct ChangeCounts {
     pub total: ChangeTwinCounts,
     /// The counts of each site.
     pub sites: Vec<(SiteId, SiteChangeShare, ChangeTwinCounts)>,
-    /// The first twins, by site and id, whose device has not answered, that count as rejected, or whose call failed.
+    /// The first late twins, ordered by site and id. A twin is late if its device has not answered, it counts as
+    /// rejected, or its method call failed.
     pub late: Vec<LateTwin>,
 }
 
@@ -177,7 +178,7 @@ pub enum ChangeError {
     /// A node runs a release that does not support bulk changes.
     #[error("node {0} runs a release that does not support bulk changes: upgrade it first")]
     NodesTooOld(String),
-    /// A node would ignore one of the change's options, or fail on it.
+    /// A node runs a release that would ignore one of the change's options, or fail on it.
     #[error(transparent)]
     OptionUnsupported(FeatureError),
 }

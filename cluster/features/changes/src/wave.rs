@@ -132,8 +132,9 @@ impl ChangeDriver {
         self.changes.read_blocking(read).await
     }
 
-    /// Changes a batch of twins of the queue's next sites, in the cell that now has the first of these sites. A refusal
-    /// leaves their cursors unchanged. `begun` is when this leader began the wave, by its monotonic clock.
+    /// Changes a batch of twins in the queue's next sites, by asking the cell that now holds the first of these sites.
+    /// A refusal leaves the sites' cursors unchanged. `begun` is when this leader began the wave, by its monotonic
+    /// clock.
     async fn advance(&self, id: &ChangeId, row: &ChangeRow, begun: Duration, mut queue: SiteQueue) -> SiteQueue {
         let is_alone = queue.steps_one_site || pass_order(row) == PassOrder::BySite;
         let sites_max = if is_alone { 1 } else { CHANGE_STEP_SITES_MAX };

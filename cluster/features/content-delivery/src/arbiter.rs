@@ -1,12 +1,12 @@
 //! Tells each gateway of a site where to get its contents. Does no I/O, and takes the time as an argument.
 //!
-//! **Invariant:** at most one gateway of a site is told to fetch from the node, and only content of which no usable
-//! neighbour has more bytes. So each content crosses the site's line (its WAN link) once, and the fetcher's congestion
-//! window limits the whole site's download rate.
+//! **Invariant:** at most one gateway of a site is told to fetch from the node, and only if no usable neighbour has
+//! more bytes of that content. So each content crosses the site's line (its WAN link) once, and the fetcher's
+//! congestion window limits the whole site's download rate.
 //!
-//! A window that the node shared between several fetchers would need receipts and timeouts. The cost of a single
-//! fetcher is that a handover idles the line for up to two seconds. The node does not track what the caches hold, so
-//! its memory does not grow with them: gateways first ask their neighbours with `HEAD`.
+//! Sharing one congestion window between several fetchers would need receipts and timeouts on the node. The cost of a
+//! single fetcher is that a handover idles the line for up to two seconds. The node does not track what the caches
+//! hold, so its memory does not grow with them: gateways first ask their neighbours with `HEAD`.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +33,7 @@ pub(crate) struct Arbiter {
 struct KnownGateway {
     report: GatewayWants,
     heard_at: Duration,
-    /// When the gateway began to wait for the line.
+    /// When the gateway began to wait for its turn to fetch over the site's line.
     waiting_since: Option<Duration>,
 }
 
@@ -61,7 +61,8 @@ impl Arbiter {
     ) -> Vec<(ContentId, ContentSource)> {
         self.forget_silent(now);
         if self.gateways.len() >= CONTENT_GATEWAYS_MAX && !self.gateways.contains_key(name) {
-            // Evict an idle gateway. The only effect is that it cannot be a source until its next poll.
+            // Evict an idle gateway. The only effect is that the evicted gateway cannot be a source for its neighbours
+            // until its next poll.
             let idle = self.gateways.iter().find(|(_, known)| known.report.wants.is_empty());
             let Some(idle) = idle.map(|(idle, _)| idle.clone()) else {
                 return ready(&report).map(|want| (want.content, ContentSource::Wait)).collect();

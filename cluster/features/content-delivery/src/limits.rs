@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum number of contents that one change may prefetch at a site. The same limit applies separately to the contents
-/// that it pins.
+/// Maximum number of contents that are prefetched at a site at a time, per change and in total. The same limit applies
+/// separately to pinned contents.
 pub const PREFETCH_CONTENTS_MAX: usize = twin_transports::limits::CONTENT_PREFETCH_MAX;
 /// Maximum number of changes that prefetch concurrently at one site. It is rare for more rollouts than this to overlap.
 pub const PREFETCH_CHANGES_MAX: usize = 16;
@@ -24,17 +24,18 @@ pub const TURN: Duration = Duration::from_secs(30);
 /// Interval at which silent gateways, expired prefetches and idle buffers are dropped.
 pub const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
-/// How long a site may read a content after the last check that the site names the content.
+/// How long a site may read a content after the last check that one of its twins, or a prefetch, names the content.
 pub const PERMIT_FOR: Duration = Duration::from_secs(60);
-/// Maximum number of permits cached per site, each about 200 bytes. An evicted permit costs another check.
+/// Maximum number of permits cached per site, each about 200 bytes. After a permit is evicted, the next request for its
+/// content is checked again.
 pub const PERMITS_MAX: usize = 256;
 /// Shortest pause between two scans of a site's twins. After a slow scan, the pause is ten times the scan's duration,
 /// up to `PERMIT_FOR`.
 pub const SCAN_PAUSE: Duration = Duration::from_secs(1);
 /// Number of twins that a scan holds in memory at a time.
 pub const SCAN_PAGE_TWINS: usize = 256;
-/// Maximum number of contents that a scan remembers (2 MiB). To get any other content, a gateway must name the twin
-/// that references it.
+/// Maximum number of contents that a scan of a site's twins remembers (2 MiB). To get a content beyond this limit, a
+/// gateway must name the twin that references it.
 pub const SCAN_CONTENTS_MAX: usize = 65_536;
 
 /// Maximum number of sites that buffer their current chunk and its index in memory: 64 MiB of chunks. Other sites

@@ -24,7 +24,7 @@ use twin_transports::frames::content::ContentClaim;
 use crate::feature::{ContentDelivery, SiteDelivery};
 use crate::limits::{PERMIT_FOR, PERMITS_MAX, SCAN_CONTENTS_MAX, SCAN_PAGE_TWINS, SCAN_PAUSE};
 
-/// The contents that a site was recently found to name, each with the time of the check.
+/// The contents that a site was recently permitted to read, each with the time of the check.
 #[derive(Default)]
 pub(crate) struct Permits(HashMap<ContentId, Duration>);
 

@@ -30,7 +30,7 @@ impl PrefetchProgress {
     }
 }
 
-/// Tracks since when a site's gateways have been able to connect to this cell.
+/// Tracks how long a site's gateways have been able to connect to this cell.
 #[derive(Default)]
 pub(crate) struct Settling {
     since: Duration,

@@ -41,7 +41,7 @@ impl Default for DeliverySettings {
     }
 }
 
-/// A rate limiter that spaces pieces. Does no I/O, and takes the time as an argument.
+/// A rate limiter that paces the sending of content pieces. Does no I/O, and takes the time as an argument.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pacer {
     free_at: Duration,

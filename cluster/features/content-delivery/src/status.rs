@@ -8,7 +8,7 @@ use twin_transports::frames::content::Want;
 
 use crate::feature::ContentDelivery;
 
-/// The unfinished contents of a site's gateways, as they last reported them.
+/// The unfinished content downloads of a site's gateways, as the gateways last reported them.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SiteTransfers {
@@ -16,7 +16,7 @@ pub struct SiteTransfers {
     pub rate: Option<u64>,
     /// Whether the site's or the node's rate is 0.
     pub is_paused: bool,
-    /// When `line_bytes` and `copied_bytes` began counting.
+    /// The time since which `line_bytes` and `copied_bytes` have been counted.
     pub since: WallTime,
     /// Bytes sent over the site's line.
     pub line_bytes: u64,
@@ -34,7 +34,7 @@ pub struct SiteTransfers {
 pub struct Transfer {
     /// The gateway.
     pub gateway: GatewayName,
-    /// The gateway's report.
+    /// The gateway's latest report on this download.
     pub want: Want,
     /// The content's row, if it exists and the site may read it.
     pub info: Option<ContentInfo>,

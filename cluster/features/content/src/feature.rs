@@ -28,7 +28,7 @@ use crate::requests::{ContentRequest, ContentResponse};
 pub struct Contents {
     /// The first cell.
     pub(crate) cell: FeatureContext,
-    /// The cell that the handle was made for.
+    /// The cell from which the handle was obtained.
     pub(crate) own_cell: FeatureContext,
     pub(crate) state: Arc<ContentState>,
     pub(crate) files: Arc<ContentSettings>,
@@ -47,8 +47,8 @@ pub struct ContentState {
     pub(crate) damaged: Mutex<BTreeSet<ContentId>>,
     /// Set if a read has found a damaged file since the last repair.
     pub(crate) needs_repair: AtomicBool,
-    /// Files that have no row in the registry, each with the monotonic time since which it has had none. The lock is
-    /// held while such a file is deleted.
+    /// Files that have no row in the registry, each with the monotonic time since which its row has been missing. The
+    /// lock is held while such a file is deleted.
     pub(crate) orphans: Mutex<BTreeMap<ContentId, Duration>>,
     /// The monotonic time of each content's latest use.
     pub(crate) wanted: Mutex<BTreeMap<ContentId, Duration>>,

@@ -45,7 +45,7 @@ impl ContentSettings {
     /// [`io::ErrorKind::InvalidData`]: the folder has no intact file, or its disk cannot read it.
     pub fn import(&self, folder: &Path, id: ContentId, key: Option<&StateKey>) -> io::Result<()> {
         let unreadable = |error: io::Error| {
-            // The operator can fix permissions, so they do not count as damage.
+            // A permission error does not count as damage, since the operator can fix it.
             let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
             let kind = if is_denied { error.kind() } else { io::ErrorKind::InvalidData };
             io::Error::new(kind, format!("failed to read {}: {error}", folder.join(id.to_string()).display()))

@@ -16,7 +16,8 @@ pub const FETCHES_MAX: usize = 4;
 pub const FETCH_WINDOW_CHUNKS: usize = 8;
 /// Longest wait for a fetch within one request between nodes, well below the timeout of such requests.
 pub const FETCH_WAIT: Duration = Duration::from_secs(4);
-/// Base timeout for a majority to fetch an uploaded file of any size. The fetch may queue behind other fetches.
+/// Base timeout for a majority to fetch an uploaded file; a term that grows with the file's size is added to it. Allows
+/// for the fetch to queue behind other fetches.
 pub const REPLICATION_WAIT: Duration = Duration::from_secs(300);
 /// The minimum replication rate that an upload's timeout allows for, in bytes a second. Equals each upload's share of a
 /// 32 Mbit/s link at `UPLOADS_MAX` concurrent uploads.
@@ -43,7 +44,8 @@ pub const SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Interval at which the leader commits the time since the last scan. A change of leader delays the scan by at most
 /// this much.
 pub const SCAN_TIMER_STEP: Duration = Duration::from_secs(600);
-/// Time for which a download counts as a use. Longer than [`SCAN_INTERVAL`], so that a scan sees it.
+/// How long after a download a content still counts as used. Longer than [`SCAN_INTERVAL`], so that a scan sees the
+/// download.
 pub const WANTED_FOR: Duration = Duration::from_secs(36 * 3600);
 /// A content is hidden after this many consecutive scans have found it unused. This leaves a week to reference a new
 /// upload.

@@ -36,8 +36,8 @@ fn can_name_content(row_type: &RowType) -> bool {
 }
 
 impl Contents {
-    /// The existing contents that any cell names. Fails unless the scan is complete: every cell answered, and no site
-    /// moved meanwhile.
+    /// Returns the existing contents that the rows of any cell name. Fails unless the scan is complete: every cell
+    /// answered, and no site moved meanwhile.
     pub(crate) async fn named(&self) -> Result<BTreeSet<ContentId>, ContentError> {
         self.catch_up().await?;
         let hold = Placement(&self.cell).hold_sites().await?;

@@ -13,8 +13,8 @@ use crate::limits::CONTENTS_MAX;
 #[derive(Default)]
 pub(crate) struct Reserved {
     holders: usize,
-    /// Set if an upload has created the file and the leader has not asked this node to store it. Such a file counts
-    /// towards no majority.
+    /// Set if an upload has created the file and the leader has not asked this node to store it. The leader has not
+    /// counted such a file towards a majority, so it is safe to delete.
     is_file_unclaimed: bool,
 }
 
@@ -69,7 +69,8 @@ impl Contents {
         }
     }
 
-    /// Keeps a refused upload from deleting a file that is about to be reported to the leader as stored.
+    /// Marks a file as claimed before it is reported to the leader as stored, so that a refused upload does not delete
+    /// it.
     pub(crate) fn claim_file(&self, id: ContentId, size_bytes: u64) {
         if let Some(reserved) = self.state.reservations.lock().get_mut(&(id, size_bytes)) {
             reserved.is_file_unclaimed = false;
@@ -85,7 +86,8 @@ impl Reservation {
         }
     }
 
-    /// Deletes the file of an upload that the leader has refused, unless the file is claimed. Does blocking I/O.
+    /// Deletes the file of an upload that the leader has refused, unless the file is claimed (see `claim_file`) or has
+    /// a row. Does blocking I/O.
     pub(crate) fn discard_file(&self) {
         let reservations = self.contents.state.reservations.lock();
         if reservations[&self.key].is_file_unclaimed && matches!(self.contents.info(self.key.0), Ok(None)) {

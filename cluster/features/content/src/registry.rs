@@ -83,8 +83,8 @@ impl Contents {
         Ok(ContentResponse::Committed { info: Box::new(info), is_new })
     }
 
-    /// Asks all nodes to fetch a file. Returns `true` once a majority of the voters has synced it, and `false` if
-    /// running fetches can still complete a majority.
+    /// Asks all nodes to fetch a file. Returns `true` once a majority of the voters has synced it, and `false` if no
+    /// majority has the file yet, but the running fetches can still reach a majority.
     async fn replicate(&self, info: &ContentInfo, source: ReplicaId) -> Result<bool, ContentError> {
         let mut responses = FuturesUnordered::new();
         let mut possible = BTreeSet::new();

@@ -40,8 +40,8 @@ pub struct ContentInfo {
 }
 
 impl ContentInfo {
-    /// Whether the content is about to be garbage-collected. It can still be read, and a read restores it at the next
-    /// scan.
+    /// Whether the content is about to be garbage-collected. It can still be read, and after a read the next scan
+    /// unhides it.
     pub fn is_hidden(&self) -> bool {
         self.unnamed_scans >= HIDDEN_AFTER_SCANS
     }

@@ -39,7 +39,7 @@ pub struct ContentUpload {
     id: ContentId,
     size_bytes: u64,
     options: UploadOptions,
-    /// `None` after a failed write.
+    /// The writer of the partial file; `None` after a failed write.
     writer: Option<FileWriter>,
     chunk: Vec<u8>,
     received_bytes: u64,
@@ -144,7 +144,8 @@ impl ContentUpload {
                 content_request::Commit { info: Box::new(info.clone()), options: self.options.clone(), source: here };
             let response = self.contents.ask_leader(FIRST_CELL, request).await;
             if let Err(error @ ContentError::Full(_)) = response {
-                // Uploads to other nodes have used up the quota, or the leader's quota is smaller.
+                // The leader found no room: uploads to other nodes have used up the quota, or the leader's quota is
+                // smaller than this node's.
                 let reservation = self.reservation;
                 let discard = move |_| {
                     reservation.discard_file();

@@ -13,8 +13,8 @@ use twin_core::content::ContentId;
 use crate::files::{ContentSettings, PARTIAL_EXTENSION};
 use crate::format::{FileCodec, sha256};
 
-/// Number of chunks (8 MiB) written between two syncs. More dirty pages would delay the fsync of the Raft log on the
-/// same disk.
+/// Number of chunks (8 MiB in total) written between two syncs. More dirty pages would delay the fsync of the Raft log
+/// on the same disk.
 const SYNC_CHUNKS: u32 = 32;
 
 /// A partial file, which is removed when the writer is dropped.
@@ -77,8 +77,8 @@ impl FileWriter {
 
 impl Drop for FileWriter {
     fn drop(&mut self) {
-        // A finished file has been renamed, so this fails harmlessly. After any other failure, the removal is retried
-        // when the folder is listed.
+        // If the file was finished, it has been renamed, and this removal fails harmlessly. If the removal fails for
+        // another reason, it is retried when the folder is listed.
         let _ = fs::remove_file(&self.path);
     }
 }

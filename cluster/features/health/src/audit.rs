@@ -147,8 +147,9 @@ impl Health {
         }
     }
 
-    /// Returns the latest audit. Runs a new audit if audits are cheap, the period is over, the definitions were edited,
-    /// or the latest audit lacks a `needed` site.
+    /// Returns the latest audit. Runs a new audit first if the latest audit was so fast that its period is at most
+    /// `AUDIT_INTERVAL`, its period is over, the leadership or the definitions have changed, or it lacks a `needed`
+    /// site.
     pub(crate) async fn recent_audit(&self, needed: &Sites) -> Result<Arc<CellAudit>, Refusal> {
         let mut latest = self.state.audit.lock().await;
         let epoch = self.cell.lead()?.epoch;

@@ -110,8 +110,8 @@ impl Health {
         Some(counts.by_site.values().filter_map(|site| site.lapses.get(&cause)).map(|count| count.twins).sum())
     }
 
-    /// Starts a count, unless one is running or the `pause` after the previous count has not elapsed. Waits briefly for
-    /// the count to finish.
+    /// Starts a count, unless a count is running, or the definitions are unchanged and the `pause` after the previous
+    /// count has not elapsed. Waits briefly for the count to finish.
     async fn count_after(&self, pause: impl FnOnce(Duration) -> Duration) {
         let begun = self.cell.clock().monotonic();
         let revision = self.cell.feature::<Automation>().definitions_in_use().ok().map(|(used, _)| used.revision);

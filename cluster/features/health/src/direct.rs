@@ -61,16 +61,16 @@ async fn mqtt_gateway(cell: &FeatureContext) -> Result<Option<GatewayName>, Refu
     }
 }
 
-/// Returns the offline declarations that are due for a site's disconnected devices. Until the cell `is_settled`, a
-/// device that was online may still reconnect.
+/// Returns the offline declarations that are due for a site's disconnected devices. While `is_settled` is false,
+/// devices may still be reconnecting, so a device that was online is not declared offline yet.
 fn declarations(counts: &SiteCounts, is_settled: bool, now: WallTime) -> impl Iterator<Item = (TwinId, Declaration)> {
     let is_shared = counts.mqtt_connected == 0 && counts.mqtt_lost.len() > 1;
     let cause = if is_shared { SHARED_CAUSE } else { "" };
     counts.mqtt_lost.iter().filter_map(move |(twin, attachment, stored)| {
         let is_offline = stored.declared.is_offline();
         let is_due = if is_offline { stored.declared.cause != cause && (is_settled || is_shared) } else { is_settled };
-        // The time that a device has already been offline counts towards the site's outage. A device that stays offline
-        // after that outage gets a new grace period.
+        // In a site-wide outage, the time that a device has already been offline counts towards the outage. A device
+        // that stays offline after that outage gets a new grace period.
         let waited_ms =
             if is_offline && is_shared { (now.get() - stored.since.get()).max(0).cast_unsigned() } else { 0 };
         let availability = DeviceAvailability::new(Some(AvailabilityState::Offline), cause, CONNECTION_LOST);
@@ -88,8 +88,8 @@ mod tests {
 
     const ONLINE: Option<&str> = None;
 
-    /// Returns the cause and the wait in milliseconds of each declaration that is due. In `stored`, `None` is an online
-    /// device, and `Some(cause)` a device that has been offline for a minute.
+    /// Returns the cause and the time already spent offline, in milliseconds, of each declaration that is due. In
+    /// `stored`, `None` is an online device, and `Some(cause)` a device that has been offline for a minute.
     fn declared(stored: &[Option<&str>], mqtt_connected: u64, is_settled: bool) -> Vec<(String, u64)> {
         let lost = stored.iter().map(|cause| {
             let declared = match cause {

@@ -54,7 +54,7 @@ pub struct TwinCoverage {
     pub site: SiteId,
     /// The twin's id.
     pub twin: TwinId,
-    /// The alarm rules, binding limits and series that apply to it.
+    /// The alarm rules, binding limits and series that apply to the twin.
     pub pairs: Vec<CoveragePair>,
 }
 
@@ -78,7 +78,7 @@ impl Auditor {
         self.judge_with_head(rows, None)
     }
 
-    /// Like [`Self::judge`], with a planned head row in place of the stored one.
+    /// Like [`Self::judge`], but if `head` is set, uses that proposed head row in place of the stored row.
     pub(crate) fn judge_with_head(&self, rows: &SameKeyRows, head: Option<&[u8]>) -> Option<TwinCoverage> {
         let mut twin = self.evidence(rows)?;
         twin.stored.head = head.or(twin.stored.head);
@@ -149,11 +149,12 @@ impl Evidence<'_> {
     pub(crate) fn stake(&self, cause: LapseCause, pairs: &[CoveragePair]) -> Option<Stake> {
         let Auditor { definitions, reach, .. } = self.auditor;
         let site = TwinFields::Site(self.site.id.as_str());
-        // Incorrect tags may also have caused the twin's policies to stop matching it.
+        // Wrong tags may also have stopped notification policies from matching the twin, so use its template's tags to
+        // find the audience.
         let retagged =
             (cause == LapseCause::Untagged).then(|| definitions.with_template_tags(&self.id, self.fields())).flatten();
         let owner = retagged.as_ref().map_or(self.fields(), TwinFields::Live);
-        // A `silentFor` rule opens its own alarm for a silent device.
+        // Skip `silentFor` rules for a silent device, since such a rule opens its own alarm.
         let is_blind = |pair: &&CoveragePair| cause > LapseCause::Silent || !pair.values.iter().any(Path::is_root);
         let mut stake = Stake::sum(pairs.iter().filter(is_blind).filter_map(|pair| self.stake_of(pair, owner)))?;
         stake.system_alarm = self.system_alarm(cause).filter(|_| !stake.has_no_route).map(|mut alarm| {
@@ -219,7 +220,7 @@ impl Evidence<'_> {
         }
 
         let Ok(Some((_, name))) = last_gateway else {
-            // An AWS client that serves several things reports for them without attaching them.
+            // An AWS IoT client that serves several devices ("things") reports for them without attaching them.
             return if find(MQTT_GATEWAY).is_some() { DeviceLink::Served } else { DeviceLink::Detached };
         };
         let is_direct = name == MQTT_GATEWAY;

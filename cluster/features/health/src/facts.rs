@@ -46,7 +46,8 @@ pub(crate) struct SiteFacts<'a> {
 pub struct OpenAlarms {
     /// Number of alarms.
     pub(crate) count: u64,
-    /// The most severe alarm. Ties go to an alarm that duplicates no other problem, and then to the latest.
+    /// The most severe alarm. Ties go to an alarm that is not a system alarm, since those duplicate other problems, and
+    /// then to the latest alarm.
     pub(crate) worst: ListedAlarm,
 }
 
@@ -144,7 +145,7 @@ fn counted_alarms(site: &SiteId, counts: &SiteCounts) -> Option<OpenAlarms> {
 }
 
 /// Returns the first self-test failure of the box itself. Older agents do not distinguish box failures from device
-/// failures.
+/// failures, so for them any failure counts.
 fn own_failure(self_test: &Value) -> Option<String> {
     let members = self_test.as_object().filter(|members| members.get("ok") == Some(&Value::Bool(false)))?;
     let Some(Value::Array(failures)) = members.get("boxFailures").or_else(|| members.get("failures")) else {

@@ -34,7 +34,7 @@ pub struct Health {
 #[derive(Default)]
 pub struct HealthState {
     pub(crate) counts: tokio::sync::watch::Sender<LatestCounts>,
-    /// The latest audit, which is locked while the next one runs.
+    /// The latest audit. The lock is held while the next audit runs.
     pub(crate) audit: tokio::sync::Mutex<Option<Arc<CellAudit>>>,
 }
 

@@ -62,7 +62,7 @@ async fn request(cell: &FeatureContext, sink: &Sink) -> Result<(), SendError> {
     client.send(&[Delivery { site: SiteId::default_site(), stream: 0, sequence: 0, item }]).await.map(drop)
 }
 
-/// The reason to withhold the heartbeat.
+/// Returns the reason to withhold the heartbeat, or `None` if it may be sent.
 fn obstacle(cells: &[(String, Option<CellStatus>)]) -> Option<String> {
     cells.iter().find_map(|(name, status)| {
         let Some(status) = status else { return Some(format!("cell {name} has no leader that responds")) };

@@ -1,4 +1,4 @@
-//! Decides when the lapses of a site open, renew and end their alarms. No I/O.
+//! Decides when the alarms for a site's lapses open, notify people again, and end. No I/O.
 //!
 //! **Invariant:** an outage hides a twin's other lapses from the audit, but neither ends them nor resets their timers.
 
@@ -43,7 +43,7 @@ record! {
     }
 }
 
-/// The state of a site after an audit.
+/// The inputs to the timers: a site's state after an audit.
 pub(crate) struct LapseFacts<'a> {
     pub(crate) found: &'a SiteLapses,
     pub(crate) now: SiteTime,
@@ -140,7 +140,8 @@ impl Timers {
         let mut due = Vec::new();
         for (at, found) in found.iter().enumerate() {
             let earlier = item_of(&before, &found.twin, |timer| (&timer.twin, timer.count));
-            // After a device's first message, the delay for the missing value starts from zero.
+            // Restart the timer once a pending device has sent its first message, so that the delay for its missing
+            // value starts from zero.
             let has_arrived = |earlier: &&Timer| {
                 cause == LapseCause::Pending
                     && found.stake.delay_ms.is_some_and(|ms| ms < earlier.delay_ms.unwrap_or(UNHEARD_MS_MAX))
@@ -180,8 +181,8 @@ impl Timers {
         decision
     }
 
-    /// Builds the alarm for the `due` twins, each given with its timer's index. Muted twins count only if there are no
-    /// others.
+    /// Builds the alarm for the `due` twins, each given with its timer's index. Muted twins count only if all due twins
+    /// are muted.
     fn raise(
         &mut self,
         cause: LapseCause,

@@ -39,8 +39,8 @@ pub(crate) struct Stake {
     /// The severity and the lapse reason of the most severe rule.
     pub(crate) severity: Severity,
     pub(crate) reason: String,
-    /// The shortest delay before the lapse's alarm opens. `None` means the cause's default delay, and counts as the
-    /// shortest.
+    /// The delay before the lapse's alarm opens. Combining stakes keeps the shortest delay. `None` means the cause's
+    /// default delay, and counts as the shortest.
     pub(crate) delay_ms: Option<u64>,
     pub(crate) rules: BTreeSet<DefinitionName>,
     pub(crate) audience: Audience,
@@ -55,7 +55,7 @@ pub(crate) struct SystemAlarm {
     pub(crate) name: String,
     /// Whether the alarm belongs to the twin rather than the site.
     pub(crate) is_of_twin: bool,
-    /// The severities with which the alarm reaches that audience.
+    /// The severities with which the system alarm would reach all of the lapse's audience.
     pub(crate) severities: Vec<Severity>,
 }
 

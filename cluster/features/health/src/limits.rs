@@ -11,12 +11,12 @@ pub(crate) const SITES_PAGE: usize = 100;
 /// Longest wait for automation to activate before declarations are applied without their alarms. Gateways have a longer
 /// response timeout.
 pub(crate) const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// Age of a gateway's oldest message above which its site has a backlog.
+/// A site counts as having a backlog once a gateway's oldest queued message is older than this, in milliseconds.
 pub(crate) const BACKLOG_AGE_MS: u64 = 60_000;
 /// Pause between two counts of a cell's twins while clients are requesting the counts.
 pub(crate) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
-/// Minimum pause between counts that only metrics request, as a multiple of a count's duration. Bounds the cost of
-/// continuous scraping.
+/// Minimum pause between counts that are triggered only by metrics scrapes, as a multiple of a count's duration. Bounds
+/// the cost of continuous scraping.
 pub(crate) const SCRAPE_PAUSE_TIMES: u32 = 10;
 /// Maximum wait for a running count. Most cells are counted within this time, so their readers get fresh counts.
 pub(crate) const COUNT_WAIT: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ pub(crate) const COUNTS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// Longest wait for the open alarms. A cluster without automation finds them by a scan, which may wait behind queries.
 pub(crate) const ALARMS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Interval of the heartbeat.
+/// Interval at which the URL of each heartbeat sink is requested.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Retry interval of a withheld heartbeat, so that a failover causes no missed heartbeat.
@@ -69,7 +69,7 @@ pub(crate) const AUDIT_PAUSE_TIMES: u32 = 50;
 /// postpone the next audit by hours.
 pub(crate) const AUDIT_PAGE_WORK_MAX: Duration = Duration::from_millis(100);
 
-/// An audit is overdue after twice its period plus this margin. The heartbeat then stops.
+/// Margin after which an audit is overdue, in addition to twice its period. An overdue audit stops the heartbeat.
 pub(crate) const AUDIT_OVERDUE: Duration = Duration::from_secs(120);
 
 /// Maximum number of timers per site and lapse cause. Each twin has its own timer, except that the last timer is shared
@@ -80,7 +80,8 @@ pub(crate) const LAPSE_TWINS_MAX: usize = 256;
 pub(crate) const LAPSE_RENEWAL_MS: u64 = 15 * 60_000;
 
 /// Extra delay of a lapse's alarm, in milliseconds, so that a system alarm that is due at the same time opens first.
-/// Equals the longest pause of `watch`. The delay is bounded because the expected system alarm may never open.
+/// Equals the longest pause between two passes of the `watch` module. The delay is bounded because the expected system
+/// alarm may never open.
 pub(crate) const SYSTEM_ALARM_WAIT_MS: u64 = 60_000;
 
 /// Maximum bytes of twin ids, and separately of rule names, in the details of a lapse's alarm. The longest id fits.

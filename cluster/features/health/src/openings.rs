@@ -1,4 +1,4 @@
-//! Counts the alarms that the present lapses would open once coverage is on.
+//! Counts the alarms that the current lapses would open if coverage were enabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -22,7 +22,8 @@ pub struct PlannedTwins {
     pub(crate) through: Option<TwinId>,
 }
 
-/// A head row with patched tags; `None`: the row is unreadable, or the patch breaks a document rule.
+/// Returns the head row with `patch` applied to its tags, or `None` if the row is unreadable or the patch breaks a
+/// document rule.
 pub(crate) fn patched_head(head: &[u8], patch: &Value) -> Option<Bytes> {
     let mut head: HeadRow = decode(RowKind::Head, head).ok()?;
     head.tags.apply(ops_of_patch(patch.clone()), WallTime::default()).ok()?;

@@ -58,7 +58,7 @@ pub struct CoveragePreview {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Effects {
     by_kind: BTreeMap<EffectKind, Affected>,
-    /// The draft's new and edited rules that apply to no twin; `None`: there are no devices yet.
+    /// The draft's new and edited rules that apply to no twin; `None` if there are no devices yet.
     idle_rules: Option<BTreeSet<DefinitionName>>,
     /// The new warnings about policies, which are the same in all cells.
     policies: BTreeSet<String>,
@@ -72,8 +72,8 @@ struct EffectKind {
     /// The cause of the lapse, or `None` if the definition would no longer apply, or would apply with a lower severity.
     cause: Option<LapseCause>,
     is_loss: bool,
-    /// Whether `name` is the template that defines a limit. Earlier releases cannot read this field, but never receive
-    /// such an effect.
+    /// Whether the effect concerns a limit, in which case `name` is the template that defines the limit. Earlier
+    /// releases cannot read this field, but never receive such an effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_limit: bool,
 }
@@ -185,7 +185,7 @@ fn scan(current: &Auditor, draft: &Auditor, planned: &PlannedTwins) -> Result<Ef
     if !current.definitions.has_monitoring() && !draft.definitions.has_monitoring() {
         return Ok(effects);
     }
-    // A person is waiting for the result, so two threads share the pages.
+    // Split the pages between two threads, since a person is waiting for the result.
     let cursor = Mutex::new(Cursor { after: planned.after.as_ref().map(twin_head::key), is_at_end: false });
     let (own, other) = std::thread::scope(|scope| {
         let other = scope.spawn(|| scan_pages(current, draft, planned, &cursor));
@@ -273,7 +273,8 @@ fn stays_pending(old: &CoveragePair, new: &CoveragePair) -> bool {
 fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) -> Vec<(EffectKind, String)> {
     let [before, after] = [before, after].map(|all| all.iter().filter(|pair| pair.limit.is_none()).collect::<Vec<_>>());
 
-    // A broken sensor is not the configuration's fault, and adding a cluster's first policy removes no route.
+    // A pair counts as working despite a broken sensor, which is not the configuration's fault. It also counts as
+    // working without a route if the cluster had no policy before, since adding the first policy removes no route.
     let works = |pair: &&CoveragePair| match pair.cause() {
         None | Some(LapseCause::Unknown) => true,
         Some(LapseCause::Unrouted) => !had_routes,
@@ -340,7 +341,7 @@ fn compare_limits(
         let is_kept = match new.and_then(|new| new.limit.as_ref()) {
             // A watched limit counts as kept even if its alarm currently reaches nobody.
             Some(new) if limit.guards.is_empty() => new.is_watched,
-            // Adding a cluster's first policy removes no route.
+            // Adding a cluster's first notification policy removes no route, so an unrouted limit is not a loss.
             Some(_) if !had_routes && new.and_then(CoveragePair::cause) == Some(LapseCause::Unrouted) => true,
             Some(new) => !new.guards.is_empty(),
             None => !limit.is_watched && after.iter().any(|new| limit.guards.iter().any(|(name, _)| *name == new.name)),
@@ -373,7 +374,7 @@ fn compare_limits(
         }
     }
 
-    // A twin counts once, even if both sides of its limit are affected.
+    // A twin counts once, even if both its lower and its upper limit are affected.
     effects.dedup_by(|(one, _), (other, _)| one == other);
     effects
 }

@@ -17,7 +17,7 @@ pub enum ProblemKind {
     Offline,
     /// Alarms are open.
     Alarms,
-    /// Some devices would open no alarm on a fault, or their alarms would reach nobody.
+    /// Some devices would open no alarm if they had a fault, or their alarms would reach nobody.
     Unwatched,
     /// Gateways have declared devices offline.
     DevicesOffline,
@@ -108,7 +108,7 @@ pub struct Problem {
     pub count: u64,
     /// When the problem began, if that is known.
     pub since: Option<WallTime>,
-    /// An affected device.
+    /// An example of an affected device.
     pub twin: Option<TwinId>,
     /// The highest severity, for [`ProblemKind::Alarms`].
     pub severity: Option<Severity>,
@@ -370,7 +370,7 @@ fn unapplied(gateways: &[GatewayView], counts: &SiteCounts) -> impl Iterator<Ite
     rejected.into_iter().chain(late)
 }
 
-/// The problem of new devices that cannot be admitted while another cell is down.
+/// Returns the problem that reports new devices which cannot be admitted while another cell is down.
 fn waiting_devices(twins: &[TwinId]) -> Option<Problem> {
     let count = twins.len() as u64;
     let subject = devices_with(count, "is", "are");

@@ -38,14 +38,14 @@ twin_core::requests! {
     #[derive(Debug, Serialize, Deserialize)]
     pub enum Request -> Response, mod request {
         /// Ingests each twin's messages in order. If `limit` names a site, twins of other sites count as nonexistent.
-        /// `template` includes the revision of the definitions in which the template was found.
+        /// `template` holds the template's name, and the revision of the definitions in which the sender found it.
         Take { template: (DefinitionName, u64), limit: Option<SiteId>, twins: Vec<(TwinId, Vec<String>)> }
             -> Vec<Vec<Ingested>> { Outcomes(outcomes) => outcomes },
         /// Adds `problems` to a template's latest problems, and returns the list. Sent to the first cell.
         Problems { template: DefinitionName, problems: Vec<MessageProblem> }
             -> Vec<MessageProblem> { Problems(problems) => problems },
-        /// Reports ids that have no twin but have posted a property with a limit. Sent to the default site's cell.
-        /// Requires the feature `limits`.
+        /// Reports device ids that have no twin, but have posted a value for a property that has a limit. Sent to the
+        /// default site's cell. Requires the cluster feature `limits`.
         Unknown(Vec<TwinId>) -> () { Outcomes(_) => () },
     }
 }
@@ -53,7 +53,7 @@ twin_core::requests! {
 /// The response to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// For each twin, the outcomes of its first messages, in order. Any remaining messages have no outcome yet.
+    /// For each twin, the outcomes of a prefix of its messages, in order. Any remaining messages have no outcome yet.
     Outcomes(Vec<Vec<Ingested>>),
     Problems(Vec<MessageProblem>),
 }

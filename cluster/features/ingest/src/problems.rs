@@ -21,7 +21,7 @@ pub struct MessageProblem {
     pub reason: String,
 }
 
-/// The problems by template, newest first, with at most one per id.
+/// The problems by template, newest first, with at most one per twin id.
 #[derive(Debug, Default)]
 pub(crate) struct LatestProblems(HashMap<DefinitionName, Vec<MessageProblem>>);
 

@@ -1,7 +1,7 @@
 //! Splits a request's body into messages, and delivers them to their cells.
 //!
-//! **Invariant:** a message that names no twin, or that the map cannot read, never fails the request, because senders
-//! disable a failing webhook. A message without a decided outcome always fails the request.
+//! **Invariant:** a message that names no twin, or that the template's message map cannot read, never fails the
+//! request, because senders disable a failing webhook. A message without a decided outcome always fails the request.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Tally {
 /// Why a request fails.
 #[derive(Debug)]
 pub enum IngestError {
-    /// There is no such template, or its `messages` have no `twin`.
+    /// There is no such template, or its `messages` setting has no `twin` member.
     NoMap,
     /// The body has too many messages. None was accepted.
     TooMany(String),
@@ -78,7 +78,7 @@ impl Ingest {
         let mut definitions =
             self.cell.feature::<Automation>().compiled_definitions().map_err(IngestError::Undecided)?;
         if !definitions.message_map(template).is_some_and(MessageMap::names_twins) {
-            // This node's copy of the registry may lag.
+            // This node's copy of the registry may lag, so catch up and look for the template again.
             self.cell.confirm_registry().await.map_err(IngestError::Undecided)?;
             definitions = self.cell.feature::<Automation>().compiled_definitions().map_err(IngestError::Undecided)?;
         }
@@ -110,7 +110,8 @@ impl Ingest {
         Ok(tally)
     }
 
-    /// Reports to the default site's cell the ids whose messages have a property with a binding limit.
+    /// Reports unknown device ids to the default site's cell, but only ids whose message contains a property that has a
+    /// binding limit.
     async fn note_unknown(&self, definitions: &Definitions, map: &MessageMap, messages: Vec<(TwinId, String)>) {
         let is_limited =
             |message: &str| {

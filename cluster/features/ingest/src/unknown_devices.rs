@@ -1,5 +1,5 @@
-//! Raises an alarm for ids that have no twin but keep posting a property with a limit. A probe's id may have been
-//! mistyped.
+//! Raises an alarm for device ids that have no twin, but keep posting values for a property that has a limit. The cause
+//! may be a mistyped id of a probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -34,7 +34,7 @@ pub struct AlarmRoute {
     pub name: String,
     /// The alarm's severity.
     pub severity: Severity,
-    /// Each policy's steps and its fallback, followed by the paging sinks.
+    /// Each policy's steps and its fallback, followed by the sinks that page people directly.
     pub steps: Vec<RouteStep>,
 }
 
@@ -69,9 +69,9 @@ pub struct TestDelivery {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct AlarmTest {
-    /// The twin's alarms.
+    /// The route of each of the twin's alarms.
     pub routes: Vec<AlarmRoute>,
-    /// The mute or closure that holds their notifications back.
+    /// The mute or closure that suppresses the notifications of these alarms.
     pub mute: Option<Mute>,
     /// The deliveries of the test message.
     pub sent: Vec<TestDelivery>,
@@ -143,8 +143,8 @@ impl Subject<'_> {
 }
 
 impl Notification {
-    /// Lists the routes of a twin's alarms. If `sender` is given, also sends a test message in that name to the targets
-    /// of the first steps, even if the alarms are muted.
+    /// Lists the routes of a twin's alarms. If `sender` is given, also sends a test message on that sender's behalf to
+    /// the targets of the first steps, even if the alarms are muted.
     pub async fn test_alarms(
         &self,
         site: &SiteId,
@@ -218,7 +218,7 @@ impl Notification {
         Ok(())
     }
 
-    /// Sends a test e-mail. If `mail` has no address, sends only its text to the sink.
+    /// Sends one test message, as an e-mail. If `mail` has no address, sends only its text to the sink instead.
     async fn send_test(&self, sink: Option<&Sink>, (site, twin): (&SiteId, &TwinId), mail: Mail) -> TestDelivery {
         let Some(sink) = sink else {
             return TestDelivery { to: mail.to, error: Some("there is no sink of format email".to_owned()) };

@@ -47,9 +47,9 @@ record! {
     struct Ladder {
         policy: u64,
         revision: u64,
-        /// The start time, shifted by the duration of each pause.
+        /// The time from which the steps' delays are measured. It moves later by the duration of each pause.
         since: SiteTime,
-        /// Every step whose delay is at most this many milliseconds after `since` has fired.
+        /// Every step that is due at most this many milliseconds after `since` has fired.
         fired_ms: Option<u64>,
         /// The fired steps whose messages have not been accepted by the step's own target.
         waits: Vec<Wait> = Vec::new(),
@@ -66,7 +66,7 @@ record! {
         /// Whether a step without delay has reached the person. If so, the person is notified even if the alarm clears
         /// before the e-mail is sent.
         is_first: bool,
-        /// The person may believe that the alarm is open.
+        /// Whether the person may believe that the alarm is open, and so must be notified of its end.
         pub(crate) is_told: bool,
         /// An e-mail about the alarm's present state is due.
         pub(crate) is_due: bool,
@@ -234,7 +234,7 @@ impl Escalation {
         self.acknowledged_at = None;
     }
 
-    /// Copies the alarm's details and acknowledgement.
+    /// Copies the alarm's current details and acknowledgement into the escalation.
     fn observe(&mut self, alarm: &Alarm, facts: &Facts<'_>, output: &mut Output) {
         let is_acknowledged = alarm.acknowledged != self.alarm.acknowledged;
         self.alarm = Alarm {
@@ -291,7 +291,8 @@ impl Escalation {
     /// Fires the steps of a policy that have become due. Steps that fired earlier also notify new members of their
     /// targets.
     ///
-    /// If `is_restart` is set, or the policy was edited, the steps that fired earlier must be accepted again.
+    /// If `is_restart` is set, or the policy was edited, the steps that fired earlier count as undelivered again until
+    /// their targets accept a message.
     fn climb(&mut self, policy: &Policy, is_restart: bool, pass: &mut Pass<'_>) {
         let now = pass.facts.now;
         let at = self.ladders.iter().position(|ladder| ladder.policy == policy.number).unwrap_or_else(|| {

@@ -35,7 +35,8 @@ pub struct Notification {
     pub(crate) outbox: Arc<Outbox>,
 }
 
-/// The e-mails that are due in each site, each with its address. The follower rebuilds the outbox from the rows.
+/// The e-mails that are due in each site, each with its address. The `follower` module rebuilds the outbox from the
+/// escalations' rows.
 pub(crate) type Outbox = Mutex<BTreeMap<SiteId, Vec<(String, Owed)>>>;
 
 impl Notification {

@@ -40,7 +40,7 @@ pub(crate) async fn run(notification: &Notification) {
     }
 }
 
-/// Waits briefly for a current copy of the registry.
+/// Waits briefly for this node's copy of the registry to catch up.
 pub(crate) async fn refresh_registry(cell: &FeatureContext) {
     if cell.id() != FIRST_CELL {
         drop(timeout(REGISTRY_WAIT, Box::pin(cell.unless_cell_is_down(FIRST_CELL, cell.confirm_registry()))).await);
@@ -89,9 +89,9 @@ impl Follower {
 
         let due = self.due_sites(notification, now).await?;
         if !due.is_empty() {
-            // Once this returns, the alarm changes that made these sites due have been applied.
+            // Wait until the alarm changes that made these sites due have been applied.
             cell.lead()?.confirmed().await?;
-            // The local copy of the registry must include a site that was created just before its alarm.
+            // Refresh the local copy of the registry, since a site may have been created just before its alarm opened.
             refresh_registry(cell).await;
             let people = People::of(cell);
             let context = Context {

@@ -40,10 +40,10 @@ pub const SITES_AT_ONCE: usize = 16;
 /// Interval at which changed alarms and due steps are checked.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// Interval at which all sites are checked, to catch twins that have been retagged.
+/// Interval at which all sites are checked, to catch twins whose tags have changed.
 pub const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time for which a person's first message waits for further alarms of the same cause.
+/// How long the first message to a person is delayed, so that it can include further alarms with the same cause.
 pub const GATHER: Duration = Duration::from_secs(2);
 
 /// Minimum time between two messages to a person from one cell.

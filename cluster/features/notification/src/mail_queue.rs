@@ -1,7 +1,8 @@
 //! Schedules the order in which e-mails are sent. No I/O: the caller passes in the time.
 //!
 //! **Invariant:** a new alarm never waits behind a backlog. The queue alternates between the newest and the oldest
-//! e-mail, and addresses that have accepted mail rank as the oldest. Addresses that have failed have a separate queue.
+//! e-mail. E-mails to addresses that recently accepted mail rank as the oldest, and e-mails to addresses with delivery
+//! failures have a separate queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,12 +14,12 @@ use twin_sinks::{MailAttempt, MailFailure, MailPace, MailPurpose};
 
 use crate::limits::{DIGEST_INTERVAL, GATHER};
 
-/// An escalation with an e-mail due to a person.
+/// An escalation for which an e-mail to a person is due.
 #[derive(Clone, Debug)]
 pub struct Owed {
     pub(crate) site: SiteId,
     pub(crate) key: Bytes,
-    /// The row records that the mail server has rejected the address.
+    /// Whether the escalation's row records that the mail server rejected the address.
     pub(crate) is_rejected: bool,
 }
 
@@ -111,7 +112,7 @@ impl MailQueue {
         Some((letter, attempt))
     }
 
-    /// Ends the attempt for an address.
+    /// Ends the delivery attempt for an address, and sets the earliest time of its next e-mail.
     pub(crate) fn finish(&mut self, address: &str, is_accepted: bool, now: Duration) {
         if let Some(mailbox) = self.mailboxes.get_mut(address) {
             mailbox.is_busy = false;

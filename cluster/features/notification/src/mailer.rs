@@ -257,7 +257,7 @@ impl Mailer<'_> {
                         continue;
                     };
                     let twin = twin_of_alarm(key);
-                    // Skip the alarm if the follower has not yet processed its acknowledgement or its end.
+                    // Skip the alarm if it was acknowledged or cleared, and its escalation does not reflect that yet.
                     let live = rows.open_alarm(site, twin.as_ref(), &row.alarm);
                     if row.alarm.is_open() && live.is_none_or(|live| live.acknowledged != row.alarm.acknowledged) {
                         continue;

@@ -34,11 +34,11 @@ record! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Mute {
-        /// The twin; `None`: the site and all its twins.
+        /// The muted twin, or `None` if the site and all its twins are muted.
         pub twin: Option<TwinId>,
-        /// The beginning.
+        /// The time at which the mute starts.
         pub from: WallTime,
-        /// The end.
+        /// The time at which the mute ends.
         pub until: WallTime,
         /// The name of the person or token that set the mute.
         pub by: String,

@@ -27,7 +27,8 @@ const FOR_OPERATORS: [&str; 4] = ["behaviour-failed", "rule-failed", "template-f
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Occasion {
     pub(crate) has_limits: bool,
-    /// The site's local time, in seconds since 1970; `None`: the site has no time zone, so all steps apply.
+    /// The site's local time, in seconds since 1970. `None` if the site has no time zone or the clock is not set; steps
+    /// then apply at any hour.
     pub(crate) local_s: Option<i64>,
 }
 
@@ -41,7 +42,7 @@ impl Occasion {
     }
 }
 
-/// Selects alarms, and defines who is notified when.
+/// A notification policy: selects alarms, and defines who is notified and when.
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
     pub(crate) number: u64,
@@ -203,8 +204,8 @@ impl Policy {
 
     /// Returns the policy as it currently applies to an alarm of a twin or a site, or `None` if it does not apply.
     ///
-    /// The fallback is added as a first step if the alarm is about a lapse without a route, or if no first step
-    /// applies.
+    /// The fallback is added as a first step if the alarm reports a twin whose alarms would reach nobody, or if no
+    /// first step applies.
     pub(crate) fn applied_to(
         self: &Arc<Self>,
         alarm: &Alarm,
@@ -266,7 +267,7 @@ impl Policy {
         names.iter().any(is_of_system) && self.selector.selects(twin)
     }
 
-    /// The first target to which nothing can be sent.
+    /// Returns the policy's first target to which nothing can be sent, if any.
     pub(crate) fn fault(
         &self,
         definitions: &Definitions,

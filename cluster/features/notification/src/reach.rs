@@ -37,8 +37,8 @@ impl AlarmReach {
             || definitions.has_limits && (definitions.has_watch() || definitions.mail_sink().is_some())
     }
 
-    /// Returns true if delivery to `sink` counts as reaching a person. A sink that does not page may be an archive, so
-    /// it counts only if no other kind of recipient could be intended.
+    /// Returns true if delivery to `sink` counts as reaching a person. A sink without `pages` may be just an archive,
+    /// so it does not count if binding limits are enforced and a notification policy or a watch exists.
     fn is_person(&self, sink: &Sink) -> bool {
         let is_strict = || self.definitions.has_limits && (!self.policies.is_empty() || self.definitions.has_watch());
         sink.sends_alarms() && (sink.pages || !is_strict())
@@ -79,7 +79,8 @@ impl AlarmReach {
         self.policies.iter().filter(|policy| none_works || works(policy)).map(|policy| policy.number).collect()
     }
 
-    /// Removes from `idle` the policies that would select a rule's alarm or a system alarm about a twin.
+    /// Removes from `idle` the policies that would select any alarm of `twin`, whether a rule's alarm or a system
+    /// alarm.
     pub fn retain_idle(&self, idle: &mut BTreeSet<DefinitionName>, twin: TwinFields<'_>) {
         for (policy, stored) in self.policies.iter().zip(&self.definitions.policies) {
             let takes = |rule: &Rule| {

@@ -48,8 +48,8 @@ record! {
 }
 
 impl Recipient {
-    /// Adds the link for a delivery attempt. If the list is full, the link of a failed attempt is evicted first, and
-    /// the first e-mail's link is kept.
+    /// Adds the link for a delivery attempt. If the list is full, evicts a failed attempt's link if there is one, and
+    /// otherwise the second oldest link, so that the first e-mail's link stays valid.
     pub(crate) fn add_link(&mut self, code: &str, alarm: &Alarm, now: WallTime) {
         if self.links.len() >= LINKS_MAX {
             self.links.remove(self.links.iter().position(|link| !link.is_sent).unwrap_or(1));
@@ -59,7 +59,8 @@ impl Recipient {
         self.links.push(Link { secret, acknowledged_at, is_sent: false });
     }
 
-    /// Records that the latest attempt has succeeded. An address has one attempt at a time.
+    /// Marks the newest link as sent. That link belongs to the successful attempt, because an address has only one
+    /// delivery attempt at a time.
     pub(crate) fn note_link_sent(&mut self) {
         if let Some(link) = self.links.last_mut() {
             link.is_sent = true;
@@ -132,7 +133,7 @@ pub struct Contact {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The people whose e-mail the server has accepted.
+    /// The people whose e-mails the mail server has accepted.
     pub told: Vec<Contact>,
     /// The target of the next step.
     pub next: Option<Contact>,

@@ -36,7 +36,7 @@ pub(crate) struct Pending {
     pub(crate) undelivered: Vec<UndeliveredSteps>,
 }
 
-/// The rows about one subject, which is identified by an alarm's owner, source, severity and name.
+/// The rows about one subject: the alarms that share an owner, source, severity and name.
 #[derive(Default)]
 struct Subject {
     twin: Option<TwinId>,
@@ -80,7 +80,7 @@ struct SitePass {
     queues: BTreeMap<u64, QueueProgress>,
 }
 
-/// The routes of one alarm.
+/// Resolves step targets to recipients for one alarm.
 struct SubjectRoutes<'a>(&'a SitePass, &'a Subject);
 
 impl Routes for SubjectRoutes<'_> {
@@ -309,7 +309,7 @@ impl SitePass {
         follow(subject.row.clone(), subject.ended.as_ref(), subject.open.as_ref(), &facts)
     }
 
-    /// Advances an escalation again, this time on state that includes the log entries in flight, and writes the result.
+    /// Recomputes an escalation, this time from state that includes the log entries in flight, and writes the result.
     fn write(&self, rows: &mut AlarmRows<'_, '_>, id: &[u8], subject: &mut Subject) {
         let site = &self.site;
         let twin = subject.twin.clone();

@@ -197,8 +197,8 @@ impl Wording {
         }
     }
 
-    /// Formats a value in the site's units. By default, only the rule's own reading is converted, since another value
-    /// may be a temperature difference.
+    /// Formats a value in the site's units. Unless `description` sets `absolute`, only the rule's own reading is
+    /// converted, since any other value may be a temperature difference.
     fn value(&self, name: &str, value: &Value, description: &Members) -> String {
         let label = description.get("labels").and_then(|labels| labels.as_object()?.get(&*plain(value)));
         let (None, Some(stored)) = (label, value.as_f64()) else { return plain(label.unwrap_or(value)) };

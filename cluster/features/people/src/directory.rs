@@ -51,7 +51,7 @@ impl Rights {
 /// An immutable snapshot of the roles, sites and sign-in settings. Caches the values computed from them.
 #[derive(Default)]
 pub struct PeopleDirectory {
-    /// The settings of sign-in.
+    /// The sign-in settings, if configured.
     pub sign_in: Option<SignIn>,
     pub(crate) roles: Vec<Role>,
     sites: Vec<(SiteId, SiteProfile)>,
@@ -92,7 +92,7 @@ impl PeopleDirectory {
         Ok(reach)
     }
 
-    /// Is there a role of this name?
+    /// Returns true if a role with this name exists.
     pub fn has_role(&self, name: &DefinitionName) -> bool {
         self.roles.iter().any(|role| role.name == *name)
     }

@@ -44,7 +44,7 @@ pub struct PeopleState {
     pub(crate) cache: Cache,
     /// Held while a person's row is read and written.
     pub(crate) writing: tokio::sync::Mutex<()>,
-    /// Held while the settings of sign-in are replaced.
+    /// Held while the sign-in settings are replaced.
     pub(crate) putting_settings: tokio::sync::Mutex<()>,
     /// The expiry time of the first sign-in link issued in a leadership, with that leadership's epoch.
     pub(crate) first_link: Mutex<Option<(LeaderEpoch, WallTime)>>,

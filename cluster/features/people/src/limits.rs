@@ -11,7 +11,8 @@ pub const SESSIONS_MAX: usize = 8;
 /// Maximum number of people who have signed in: five for each of 10,000 sites.
 pub const PEOPLE_MAX: usize = 50_000;
 
-/// Time for which a person is retained, and notified according to the claims of their last sign-in.
+/// How long a person is retained after their last sign-in. Until then, they are notified according to the claims of
+/// that sign-in.
 pub const PERSON_LIFE: Duration = Duration::from_secs(90 * 86_400);
 
 /// Interval at which expired people are deleted.
@@ -33,17 +34,19 @@ pub const RETURN_LIFE: Duration = Duration::from_secs(60);
 /// Maximum number of unused codes per person. Further requests for a link send nothing, so nobody can flood a mailbox.
 pub const CODES_MAX: usize = 3;
 
-/// Maximum number of link requests per minute from one IP address. A whole chain may be behind one proxy.
+/// Maximum number of sign-in link requests per minute from one IP address. A whole retail chain may be behind one
+/// proxy.
 pub const LINK_REQUESTS_MAX: u32 = 120;
 
 /// Maximum number of IP addresses whose link requests are tracked in one minute. Further addresses are refused.
 pub const LINK_SOURCES_MAX: usize = 10_000;
 
-/// Maximum number of links waiting for the mail server and, separately, of sign-ins waiting for the provider.
+/// Maximum number of sign-in links waiting for the mail server. The same limit applies separately to sign-ins waiting
+/// for the identity provider.
 pub const SIGN_INS_MAX: usize = 256;
 
-/// Maximum number of links waiting to be sent to addresses that have failed. They do not count towards
-/// [`SIGN_INS_MAX`].
+/// Maximum number of sign-in links waiting to be sent to addresses with earlier delivery failures. These links do not
+/// count towards [`SIGN_INS_MAX`].
 pub const FAILING_LINKS_MAX: usize = 16;
 
 /// Interval at which a waiting link checks whether it may be sent to the mail server.
@@ -82,7 +85,8 @@ pub const TEXT_BYTES_MAX: usize = 512;
 /// Maximum number of patterns in a role. Each is expanded for each site.
 pub const PATTERNS_MAX: usize = 8;
 
-/// Time for which rights may ignore a new or deleted site. Expanding the roles takes most of a second at 5,000 sites.
+/// Maximum delay before rights reflect a new or deleted site. Expanding the roles takes most of a second at 5,000
+/// sites.
 pub const SITES_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum number of changed sites or people tracked between two uses of the roles. Beyond this, the roles are expanded

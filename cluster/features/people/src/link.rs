@@ -117,8 +117,8 @@ impl People {
         }
     }
 
-    /// Returns the expiry time of this leadership's first link, or `until` if this link is the first. Links of earlier
-    /// leaderships may never have been sent, so new links replace them.
+    /// Returns the expiry time of the first sign-in link that this leader issued, or `until` if the current link is the
+    /// first. Links issued by earlier leaders may never have been sent, so new links replace them.
     fn first_link_until(&self, until: WallTime) -> Result<WallTime, Refusal> {
         let epoch = self.cell.lead()?.epoch;
         let mut first = self.state.first_link.lock();

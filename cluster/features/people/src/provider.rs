@@ -24,14 +24,14 @@ use crate::limits::{DISCOVERY_LIFE, FLOW_LIFE, RETURN_BYTES_MAX, RETURN_LIFE};
 use crate::role::Role;
 use crate::settings::{Provider, SignIn};
 
-/// Why a sign-in has failed. The message is for operators, and [`Self::code`] for the person.
+/// The reason why a sign-in failed. The message is for operators; [`Self::code`] is for the person who is signing in.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignInError {
     /// The provider is not configured or cannot be reached, or this node cannot store the person.
     #[error("{0}")]
     Unavailable(String),
-    /// The provider's response is refused, or belongs to another browser.
+    /// The provider rejected the sign-in, or its response failed validation or belongs to another browser's sign-in.
     #[error("{0}")]
     Refused(String),
     /// The person is known to the provider, but has no role.
@@ -80,7 +80,7 @@ pub(crate) struct Discovery {
 }
 
 pub(crate) struct CachedDiscovery {
-    /// The issuer and its `ca`.
+    /// The issuer and the `ca` setting with which the configuration was fetched.
     source: (String, Option<String>),
     until: Duration,
     result: Result<Arc<Discovery>, String>,

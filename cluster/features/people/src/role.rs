@@ -25,7 +25,7 @@ pub(crate) struct Role {
     pub(crate) scope: TokenScope,
     /// The sites that `sites` selects.
     group: SiteReach,
-    /// The sites that each claim value grants, by claim and value.
+    /// The sites to which each claim value grants access, by claim and value.
     members: HashMap<String, HashMap<String, SiteReach>>,
     /// The patterns that expand to no member for any site.
     idle_patterns: Vec<String>,

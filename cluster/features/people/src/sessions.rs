@@ -27,7 +27,7 @@ pub const SESSION_PREFIX: &str = "twp.";
 pub struct Session {
     /// The name for histories, alarms and the audit log.
     pub name: Arc<str>,
-    /// The person's rights now.
+    /// The person's current rights.
     pub rights: Rights,
     /// When the session ends.
     pub until: WallTime,
@@ -61,11 +61,11 @@ pub struct PersonView {
     pub id: String,
     /// The name in histories and alarms.
     pub name: String,
-    /// The verified address.
+    /// The e-mail address, if it is verified or trusted.
     pub address: Option<String>,
-    /// The provider; `None`: the person signs in by e-mail.
+    /// The identity provider's issuer, or `None` if the person signs in by e-mail.
     pub issuer: Option<String>,
-    /// The last sign-in.
+    /// The time of the last sign-in.
     pub signed_in_at: WallTime,
     /// The number of open sessions.
     pub sessions: usize,
@@ -77,7 +77,7 @@ pub struct PersonView {
 pub(crate) struct KnownPerson {
     name: Arc<str>,
     rights: Option<Rights>,
-    /// Empty if the person's sign-in method was removed.
+    /// The person's sessions. Empty if the sign-in settings no longer accept the person's sign-in method.
     sessions: Vec<Secret>,
 }
 
@@ -189,12 +189,13 @@ impl People {
         self.change(id_in(text).unwrap_or_default(), end).await.map(drop)
     }
 
-    /// Ends a person's sessions and forgets their claims. Returns their name; `None`: there is no such person.
+    /// Ends a person's sessions and forgets their claims. Returns the person's name, or `None` if there is no such
+    /// person.
     pub async fn forget(&self, id: &str) -> Result<Option<String>, Refusal> {
         self.change(id, |stored| stored.take().map(|person| person.identity.name())).await
     }
 
-    /// Lists a page of people by id, and says whether more follow.
+    /// Returns a page of people, ordered by id, and whether more pages follow.
     pub async fn list(&self, after: Option<String>) -> Result<(Vec<PersonView>, bool), Refusal> {
         self.cell.confirm_committed().await?;
         let this = self.clone();

@@ -26,7 +26,7 @@ pub struct SignIn {
     pub console_url: String,
     /// Whom a person without a role should ask.
     pub contact: Option<String>,
-    /// Listed members can sign in by a link in an e-mail.
+    /// Whether people whose addresses are listed in a role can sign in through an e-mailed link.
     pub has_links: bool,
     pub(crate) provider: Option<Provider>,
 }
@@ -49,7 +49,7 @@ impl SignIn {
         DefinitionName::new("default").unwrap_or_else(|error| unreachable!("the name is valid: {error}"))
     }
 
-    /// Is there an identity provider?
+    /// Returns true if an identity provider is configured.
     pub const fn has_provider(&self) -> bool {
         self.provider.is_some()
     }

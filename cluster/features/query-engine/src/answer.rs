@@ -23,7 +23,7 @@ use crate::scan::{NeededRows, TwinScan, is_wide};
 pub struct QueryRequest {
     /// The parsed query.
     pub question: Arc<ParsedQuery>,
-    /// Selects the twins of this site; `None`: of all sites.
+    /// Restricts the query to the twins of this site. `None` selects all sites.
     pub site: Option<SiteId>,
     /// Cursor from the previous page.
     pub after: Option<String>,
@@ -82,7 +82,7 @@ pub enum QueryError {
     /// The twins cannot be read.
     #[error(transparent)]
     Refusal(#[from] Refusal),
-    /// The result would be incomplete.
+    /// The result exceeds a limit or overflows a sum, or a cell's partial result does not match the query.
     #[error(transparent)]
     Answer(#[from] QueryResultError),
 }
@@ -229,7 +229,7 @@ pub(crate) struct QueryAccumulator<'q> {
 }
 
 pub(crate) enum AccumulatedRows<'q> {
-    /// Rows that are answered in pages.
+    /// Rows of a paginated result, without ordering or grouping.
     Plain(Vec<(TwinId, QueryRow)>),
     Ordered(TopRows<(TwinId, QueryRow)>),
     Groups(GroupAggregator<'q>),
@@ -256,7 +256,7 @@ impl<'q> QueryAccumulator<'q> {
         }
     }
 
-    /// Is the page full?
+    /// Returns true if the page has reached its row or byte limit.
     fn is_full(&self) -> bool {
         match &self.rows {
             AccumulatedRows::Plain(rows) => rows.len() >= self.room || self.bytes >= ANSWER_PAGE_BYTES,
@@ -323,7 +323,7 @@ impl<'q> QueryAccumulator<'q> {
         Ok(())
     }
 
-    /// Cursor of the next page.
+    /// Returns the cursor of the page that starts after the twin id `passed`, if there is a next page.
     pub(crate) fn next(&self, passed: Option<&[u8]>) -> Option<String> {
         passed.filter(|_| !self.is_all()).map(|passed| QueryCursor::write(self.given, passed))
     }

@@ -1,8 +1,9 @@
-//! Columns: a cache of fingerprints of the fields that recent queries filtered by, which narrows a scan to a few
-//! candidates.
+//! Columns: an in-memory cache of fingerprints of the fields that recent queries filtered by. The cache narrows a scan
+//! to a few candidate twins.
 //!
-//! **Invariant:** the watch begins before the twins are read, and a query drains it after its read barrier. So the
-//! candidates include every twin that matched when the query arrived. If the watch is lost, the columns are dropped.
+//! **Invariant:** the watch of changed keys starts before the twins are read, and a query drains that watch after its
+//! read barrier. So the candidates include every twin that matched when the query arrived. If the watch is lost, the
+//! columns are dropped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ impl FieldSource for DeletedTwinRecord<'_> {
 }
 
 impl QueryEngine {
-    /// Evaluates a condition on a twin's three rows, as read by the cell's leader. Does blocking I/O.
+    /// Evaluates a condition on a twin's head, hot and desired rows, as read by the cell's leader. Does blocking I/O.
     pub fn holds(&self, condition: &ParsedQuery, twin: &TwinId, stored: StoredTwin<'_>) -> Result<bool, Refusal> {
         let beside = TwinRecordContext { cell: &self.cell, group: None, is_active: true, is_azure_form: false };
         condition.holds(&TwinRecord::new(twin.as_str(), stored, beside))

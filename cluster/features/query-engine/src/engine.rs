@@ -41,7 +41,8 @@ impl QueryEngine {
         self.run(request, false, answer).await
     }
 
-    /// Answers a query from this node's own copy. Only the leader knows whether devices are connected.
+    /// Answers a query from this node's replica, without a read barrier. Only the leader knows whether devices are
+    /// connected.
     ///
     /// # Errors
     /// As [`Self::query`].

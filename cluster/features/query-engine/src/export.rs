@@ -21,9 +21,9 @@ use crate::record::{TwinRecord, TwinRecordContext};
 /// Selects the twins to export.
 #[derive(Clone, Debug, Default)]
 pub struct ExportQuery {
-    /// Selects the twins of this site; `None`: of all sites.
+    /// Restricts the export to the twins of this site. `None` selects all sites.
     pub site: Option<SiteId>,
-    /// Selects the twins whose ids begin with this.
+    /// Selects the twins whose ids start with this prefix.
     pub prefix: String,
     /// Selects the twins that meet this query's condition.
     pub condition: Option<Arc<ParsedQuery>>,
@@ -40,8 +40,8 @@ pub struct ExportQuery {
 pub struct ExportPage {
     /// The twins as the back office sees them. May be empty although more pages follow.
     pub twins: Vec<(TwinId, TwinView)>,
-    /// With [`ExportQuery::with_history`], the history of each of the twins. It is read after the twin, and may have
-    /// later entries.
+    /// Each twin's history, if [`ExportQuery::with_history`] is set. A history is read after its twin, so it may
+    /// contain entries that are newer than the twin.
     pub histories: Vec<History>,
     /// Start of the next page; `None` on the last page.
     pub next: Option<ExportCursor>,
@@ -79,7 +79,8 @@ impl QueryEngine {
             page(TwinRecordContext { cell: &cell, group: group.as_ref(), is_active, is_azure_form: false }, &query)
         };
         let page = run_blocking(read).await?;
-        // A site that moved away meanwhile leaves an empty page, which must not be mistaken for the end.
+        // If the site moved to another cell during the read, the page is empty. That must not be mistaken for the end
+        // of the export.
         site.map_or(Ok(()), |site| self.cell.check_site(&site))?;
         Ok(page)
     }
@@ -120,7 +121,7 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
             continue;
         }
         let record = TwinRecord::new(id.as_str(), stored, beside);
-        // Another site may have taken over the id since it was listed.
+        // Since the twin was listed, another site may have reused its id.
         if record.is_outside(query.site.as_ref()) == Ok(true) {
             continue;
         }

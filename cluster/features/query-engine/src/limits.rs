@@ -28,7 +28,7 @@ pub const COLUMNS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 pub const COLUMNS_WATCHED_KEYS_MAX: usize = 256 * 1024;
 /// Memory overhead of one twin in the set of ids, in bytes, excluding the id itself.
 pub const COLUMN_ID_BYTES: usize = 56;
-/// If more than one in this many twins are candidates, a scan is faster than looking up the candidates.
+/// Limits the candidates to 1/N of all twins. Above that share, a scan is faster than looking up each candidate.
 pub const CANDIDATES_PART: usize = 10;
 /// Maximum number of candidates, since each page of an answer lists and sorts them again.
 pub const CANDIDATES_MAX: usize = 20_000;

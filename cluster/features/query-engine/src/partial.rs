@@ -26,7 +26,8 @@ pub struct PartialAnswer {
     next: Option<String>,
 }
 
-/// A part as it is sent to the merging node. Rows are already JSON: only the cell knows which devices are connected.
+/// The wire format of a cell's partial answer. The cell renders the rows as JSON, since the merging node does not know
+/// which devices are connected.
 #[derive(Serialize, Deserialize)]
 struct EncodedPartialAnswer {
     rows: Vec<(TwinId, Vec<OptionalValue>, String)>,
@@ -95,7 +96,7 @@ pub enum MergedRow {
     Fields(Members),
 }
 
-/// Merges the parts of cells into one answer.
+/// Merges the cells' partial answers into one answer.
 pub struct MergedAnswer<'q> {
     ask: &'q QueryRequest,
     groups: Option<GroupAggregator<'q>>,
@@ -125,8 +126,8 @@ impl<'q> MergedAnswer<'q> {
             }
         }
         for (twin, ranked, row) in part.rows {
-            // If two cells return the same twin, keep the first row: other rows have already been dropped based on its
-            // size.
+            // If two cells return the same twin, keep the row that arrived first: other rows may already have been
+            // dropped because of that row's size.
             self.rows.entry(twin).or_insert((ranked, row));
         }
         if let Some(next) = part.next {

@@ -177,7 +177,7 @@ impl<'a> TwinRecord<'a> {
         Ok(if self.beside.cell.is_connected_through(&gateway, &self.twin()?) { "Connected" } else { "Disconnected" })
     }
 
-    /// Is the twin outside `site`, or outside the caller's group?
+    /// Returns true if the twin is outside `site` or outside the caller's site group.
     pub(crate) fn is_outside(&self, site: Option<&SiteId>) -> Result<bool, Refusal> {
         if site.is_none() && self.beside.group.is_none() {
             return Ok(false);

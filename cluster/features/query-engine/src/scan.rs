@@ -114,7 +114,7 @@ impl ScanStrategy {
     }
 }
 
-/// Does the scan read the whole file, or a large part of it?
+/// Returns true if the scan covers all twins or an id prefix, and so may read a large part of the file.
 pub(crate) fn is_wide(reach: &ScanScope, site: Option<&SiteId>) -> bool {
     site.is_none() && matches!(reach, ScanScope::All | ScanScope::Prefix(_))
 }
@@ -165,7 +165,7 @@ impl<'a> TwinScan<'a> {
         }
     }
 
-    /// Has the scan reached its end?
+    /// Returns true if the scan has reached its end.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }

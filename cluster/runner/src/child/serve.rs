@@ -118,7 +118,7 @@ fn tidy(slots: &mut [Option<Program>], used: usize) {
     }
 }
 
-/// Code that has passed its check.
+/// Code that was loaded and validated successfully.
 enum Program {
     /// The source text, and the loaded program unless it was unloaded.
     JavaScript(Vec<u8>, Option<Box<javascript::Program>>),

@@ -70,8 +70,8 @@ impl Watchdog {
             };
             let left = deadline.saturating_sub(cpu_time());
             if left.is_zero() {
-                // The lock is held, so the late turn cannot reply, and the signal cannot be attributed to the next
-                // turn.
+                // The lock is held, so the turn that exceeded its deadline cannot reply, and the signal cannot be
+                // attributed to the next turn.
                 let _ = kill_process(getpid(), DEADLINE_SIGNAL);
                 // Reached only if the signal was inherited as ignored or blocked.
                 std::process::abort();

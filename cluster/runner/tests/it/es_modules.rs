@@ -89,7 +89,7 @@ async fn large_modules_are_unloaded_and_still_run() {
     }
 }
 
-/// The folder with the packages of `.ci/typescript`.
+/// Returns the `node_modules` directory with the packages that `.ci/typescript` lists, if configured.
 fn node_modules() -> Option<PathBuf> {
     let folder = std::env::var_os("TWINMESH_TYPESCRIPT");
     if folder.is_none() {

@@ -110,8 +110,8 @@ async fn the_reply_to_a_cancelled_turn_reaches_no_other_turn() {
 async fn time_without_the_cpu_does_not_count_towards_the_deadline() {
     let mut runner = runner();
     let code = turn_with("for (const end = Date.now() + 300; Date.now() < end; ); return 1");
-    // Starve the child, so that it runs for about 2 ms in every 50. If the test itself is delayed, the child may get
-    // too much CPU time, so retry.
+    // Starve the child, so that it runs for about 2 ms out of every 50 ms. If the test itself is delayed, the child may
+    // get too much CPU time, so retry.
     for _ in 0..10 {
         let child = child_of(&mut runner).await;
         let mut turn = pin!(runner.run(&code, b"{}"));

@@ -104,7 +104,7 @@ fn judge(struck: Option<(NodeFault, usize)>, findings: &[DoctorFinding]) -> Resu
         NodeFault::Disk(DiskCondition::Full) => says(&format!("node {node} has a full disk")),
         NodeFault::Disk(_) => says(&format!("node {node} has a hung disk write")),
         NodeFault::Pause => says(&format!("node {node} ")),
-        // A restart would not help a partitioned node.
+        // The doctor must report a partitioned node as running, since a restart would not help.
         NodeFault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
             says(&format!("node {node} is running, but not responding"))
         }

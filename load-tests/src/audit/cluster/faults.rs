@@ -111,8 +111,8 @@ impl FaultInjector<'_> {
         self.audit.wait("a move", |_, _| Ok(sightings() != before || begun.elapsed() >= AUTOMATIC_MOVE_WAIT))
     }
 
-    /// Chooses the target of most faults: the active node. With several cells, chooses the leader of the store's cell
-    /// instead half of the time.
+    /// Chooses the node that most faults target: the active node or, half of the time in a cluster with several cells,
+    /// the leader of the store's cell.
     fn victim(&mut self) -> anyhow::Result<usize> {
         let of_store = self.mover.as_ref().filter(|_| self.audit.random.random_bool(0.5)).and_then(SiteMover::leader);
         of_store.map_or_else(|| self.audit.nodes.active(), Ok)

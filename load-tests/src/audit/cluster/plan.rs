@@ -1,4 +1,4 @@
-//! Plans the fault of a node or a gateway, and its duration.
+//! Plans faults of nodes and gateways, and their durations.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const ACTIVE: f64 = 0.6;
 const HASTY: f64 = 0.2;
 /// Maximum downtime of the active node in a hasty restart, in milliseconds.
 const DEAD_MS_MAX: u64 = 100;
-/// Factor by which a standby's downtime may be longer.
+/// Factor by which a standby's maximum downtime exceeds `DEAD_MS_MAX`.
 const STANDBY_DEAD_TIMES: u64 = 10;
 /// Duration of a pause or partition.
 const AWAY_MS: std::ops::RangeInclusive<u64> = 1000..=4000;
@@ -28,7 +28,7 @@ const AWAY_MEASURED: Duration = Duration::from_millis(2500);
 const PLANTED: f64 = 0.25;
 /// Share of pauses and partitions during which the doctor runs. The doctor is slow when nodes do not respond.
 const ASKED: f64 = 0.25;
-/// Minimum duration of a planted fault.
+/// Minimum duration of a fault from `NodeFault::PLANTED`, such as a full disk.
 const PLANTED_FOR: Duration = Duration::from_secs(2);
 /// Duration of a disk hang. A node gives up on a hung disk after ten seconds.
 const HANGS_FOR: Duration = Duration::from_secs(12);
@@ -56,7 +56,8 @@ pub(super) struct NodeFaultPlan {
 /// that [`NodeFaultPlan::draw`] produces for a seed.
 pub(super) struct PlantedFaultPicker {
     random: SmallRng,
-    /// The faults to choose from every time. If empty, a fault from `NodeFault::PLANTED` is drawn occasionally.
+    /// If not empty, every fault is drawn from this list. If empty, a fault from `NodeFault::PLANTED` is drawn
+    /// occasionally.
     only: Vec<NodeFault>,
 }
 

@@ -1,4 +1,4 @@
-//! Measures a store's outage after the active node fails.
+//! Measures how long a store is unavailable after the active node fails.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,7 @@ impl TakeoverDurations {
         self.first_s.len()
     }
 
-    /// Counts the takeovers whose first ack came later than `goal`, excluding the time of a machine stall.
+    /// Counts the takeovers whose time to the first ack, minus the machine's longest stall, exceeded `goal`.
     pub(crate) fn later_than(&self, goal: Duration) -> usize {
         self.first_s
             .iter()

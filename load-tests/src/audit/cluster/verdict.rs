@@ -20,7 +20,7 @@ pub(crate) struct ClusterVerdict {
     pub(crate) killed: TakeoverDurations,
     pub(crate) paused: TakeoverDurations,
     pub(crate) cut_off: TakeoverDurations,
-    /// Takeovers after a full disk, after a hung disk, and after nobody read the node's log output.
+    /// Takeovers after a full disk. `hanging` and `unread` hold those after a hung disk and after a blocked log output.
     pub(crate) full: TakeoverDurations,
     pub(crate) hanging: TakeoverDurations,
     pub(crate) unread: TakeoverDurations,
@@ -28,7 +28,7 @@ pub(crate) struct ClusterVerdict {
     pub(crate) doctor: DoctorChecker,
     /// The numbers of gateway kills, pauses and partitions, in that order.
     pub(crate) gateways: [u32; 3],
-    /// Moves of sites; `None` with one cell.
+    /// The numbers of site moves, or `None` if the cluster has only one cell.
     pub(crate) moves: Option<SiteMoveCounts>,
 }
 

@@ -1,7 +1,8 @@
-//! The subcommand `store-audit`: three boxes run `twin-agent` against a cluster of two cells, and are killed and cut
-//! off at random.
+//! The subcommand `store-audit`: three boxes run `twin-agent` against a cluster of two cells, and are killed and
+//! partitioned at random.
 //!
-//! In each round of the store's workload, the boxes suffer the faults of a [`plan`], and the site moves.
+//! In each round of the store's workload, the faults of a [`plan`] are injected into the boxes, and the site moves to
+//! the other cell.
 
 mod boxes;
 mod plan;

@@ -1,4 +1,4 @@
-//! The faults of one round.
+//! Plans the faults of one round of the store audit.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,13 +12,13 @@ pub(super) const BOXES: usize = 3;
 /// The range of the pause before each of a box's actions, in milliseconds. Chosen so that a box only sometimes
 /// reconnects within the pause.
 const PAUSE_MS: RangeInclusive<u64> = 100..=1500;
-/// The time that an agent stays dead, in milliseconds.
+/// The range of a killed agent's downtime, in milliseconds.
 const DEAD_MS: RangeInclusive<u64> = 0..=300;
 /// The kinds of partition. If a box can send but not receive (`Deaf`), the cluster decides its edits, but the box gets
 /// no verdict and must retry them.
 const CUTS: [PartitionKind; 3] = [PartitionKind::BothWays, PartitionKind::Deaf, PartitionKind::Mute];
 
-/// What happens to a box.
+/// An action that injects a fault into a box, or ends one.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum BoxAction {
     Kill,

@@ -28,13 +28,14 @@ const MOVE_DELAY_MS_MAX: u64 = 4000;
 
 #[derive(Debug, Args)]
 pub(crate) struct StoreAuditArgs {
-    /// Number of faults: kills of an agent, and cuts of its line
+    /// Number of faults, each of which kills an agent or cuts its network link
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     kills: u32,
-    /// Decides the faults and their times; by default a new seed, which is printed
+    /// Random seed for the faults and their timing; by default, a new seed is chosen and printed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Parent of the data directories; by default a temporary directory, which is kept after a failure
+    /// Directory in which the data directories are created; by default a temporary directory, which is kept after a
+    /// failure
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -85,7 +86,7 @@ fn summary(FaultCounts { kills, cuts, moves }: &FaultCounts, report: &Report) ->
 
 fn audit(dir: &Path, faults: u32, seed: u64, counts: &mut FaultCounts) -> anyhow::Result<()> {
     let mut founder = NodeSpec::new(None, dir.join("n1"));
-    // Advertise an address without a node, so that a redirect cannot let a box bypass its test link.
+    // Advertise an address at which no node listens, so that a redirect cannot let a box bypass its test link.
     founder.member.advertise = Some(ELSEWHERE);
     let nodes = ClusterNodes::start(founder, None)?;
     let _elsewhere = BlackholePorts::keep(&nodes.quic_addrs())?;

@@ -22,7 +22,7 @@ const READS: usize = 9;
 /// Goal for reading a fridge's history, in milliseconds.
 const READ_MS_MAX: f64 = 15.0;
 
-/// Reports a reading for each step of the past `days`, for each fridge.
+/// Reports one reading per `STEP_MS` over the past `days` days, for each fridge.
 pub(super) fn report(
     bench: &BenchmarkContext,
     rest: &NodeRestClient,

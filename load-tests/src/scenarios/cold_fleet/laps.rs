@@ -35,8 +35,8 @@ struct Run {
 }
 
 pub(crate) fn laps(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    // Each pair of goals is the minimum rate in the first and the third lap, as a multiple of the earlier build's
-    // (0.2.0).
+    // Each pair of goals gives the minimum rates in the first and the third lap, as multiples of the rates of the
+    // earlier build (0.2.0).
     for (memory_bytes, goals) in
         [(PACKED_MEMORY_BYTES, [1.0, 2.5]), (LARGE_MEMORY_BYTES, [2.0, 0.97]), (SMALL_MEMORY_BYTES, [1.0, 1.0])]
     {

@@ -114,8 +114,8 @@ pub(super) async fn set(agent: &Arc<Agent>, id: &TwinId, body: Option<Incoming>)
     let availability = body.map(AvailabilityBody::check).transpose()?.unwrap_or_default();
     let is_withdrawal = availability.state().is_none();
 
-    // Skip the declaration if the device has been silent for longer than `expect` allows: only a report can bring it
-    // back online.
+    // Skip the declaration if the device has been silent for longer than `expect` allows: only a report can bring such
+    // a device back online.
     if !set_expectation(agent, id, expect.as_ref()) {
         declare(agent, id, availability)?;
         set_expectation(agent, id, expect.as_ref());

@@ -100,7 +100,7 @@ pub(super) async fn polls(api: &Api, agent: &Arc<Agent>, name: &str, body: Incom
 }
 
 /// Validates one device's poll result, and assigns the device to the driver or releases it. Returns the report and the
-/// availability declaration, which is empty for a release.
+/// availability declaration. The declaration is empty if the device is released.
 fn take(agent: &Agent, name: &str, id: &TwinId, poll: PollBody) -> Result<(ReportPatch, Availability), Problem> {
     let availability = match (poll.availability, poll.release) {
         (Some(AvailabilityBody::Online { expect: Some(_) }), _) => {

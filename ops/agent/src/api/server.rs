@@ -70,8 +70,8 @@ async fn serve_connection(api: Arc<Api>, stream: UnixStream) {
     let is_streaming = &Notify::new();
     let service = service_fn(move |request| {
         let api = Arc::clone(&api);
-        // In a task of its own, so that a report reaches the outbox and the cache together even if the program
-        // disconnects.
+        // Handle the request in its own task, so that a report reaches both the outbox and the cache even if the
+        // program disconnects.
         let handled = tokio::spawn(async move {
             let span = request_span(&request);
             let response =

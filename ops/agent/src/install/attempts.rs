@@ -18,12 +18,12 @@ use super::settings::Installer;
 
 pub(super) const INTERRUPTED: &str = "the installation was interrupted, and is not repeated by itself";
 
-/// Why a value is not installed.
+/// Why a desired value was not installed.
 #[derive(Debug)]
 pub(super) enum InstallError {
     /// No command has started, so the installation is retried.
     NotStarted(String),
-    /// The value is rejected.
+    /// The installation has failed, so the desired value is rejected.
     Failed(String),
 }
 

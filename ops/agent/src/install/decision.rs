@@ -35,7 +35,7 @@ pub(super) enum Decision {
     Install(Attempt),
     /// Store this attempt, and report or reject the value according to its outcome.
     Answer(Attempt),
-    /// Like [`Self::Answer`], but first report the value that the device really has.
+    /// Like [`Self::Answer`], but first report the given value, which is the value actually installed on the device.
     Correct(Attempt, String),
     /// Do nothing: the twin already records a rejection, which holds until the value is set again.
     Skip,
@@ -72,8 +72,8 @@ impl<'a> TwinState<'a> {
         })
     }
 
-    /// Returns whether another box has installed a different value since the successful attempt `last`, and this value
-    /// was then set again.
+    /// Returns whether another box has installed a different value since the successful attempt `last`, and `desired`
+    /// was then set back to this value.
     fn has_overwritten(self, last: &Attempt) -> bool {
         let is_set_again = last.desired_at.is_some_and(|at| at < self.desired_at);
         last.error.is_none() && is_set_again && self.reports_other_content && self.reported_at > last.replaced_report_at

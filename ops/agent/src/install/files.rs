@@ -7,7 +7,7 @@ use twin_gateway_content::ContentId;
 
 use crate::limits::FILE_NAME_BYTES_MAX;
 
-/// The file of one installation, in a folder that is removed when this is dropped.
+/// The file of one installation, in a folder that is removed on drop.
 pub(super) struct ScratchFile(PathBuf);
 
 impl ScratchFile {
@@ -46,7 +46,7 @@ impl ScratchFile {
         drop(std::fs::write(self.0.with_file_name(Self::USER), live_process(pid).unwrap_or_default()));
     }
 
-    /// Links a cached file under this name, without copying it.
+    /// Creates this file as a link to a cached file, without copying the data.
     pub(super) fn link(self, cached: &Path) -> io::Result<Self> {
         std::fs::hard_link(cached, &self.0)
             .or_else(|_| std::os::unix::fs::symlink(std::path::absolute(cached)?, &self.0))?;

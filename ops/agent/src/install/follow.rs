@@ -24,7 +24,7 @@ use crate::subscriptions::{Notice, TwinPatterns};
 pub(crate) struct Installs {
     pub(super) agent: Arc<Agent>,
     pub(super) state_dir: PathBuf,
-    /// The disk space that a copy must leave to the outbox.
+    /// The free disk space to keep for the outbox when a file is copied.
     pub(super) reserve_bytes: u64,
     /// Serializes installations, so that none interrupts another. Held until the installation's outcome is stored.
     pub(super) running: Mutex<()>,

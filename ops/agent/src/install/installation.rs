@@ -32,7 +32,8 @@ pub(super) struct Installation<'a> {
 pub(super) enum Progress {
     /// Nothing is left to do for this value.
     Done,
-    /// The box is offline, does not serve the device, or disagrees with the cluster about the value.
+    /// The twin's state cannot be determined: the box is offline, does not serve the device, or has a different desired
+    /// value than the cluster.
     TwinUnknown,
 }
 

@@ -113,7 +113,8 @@ impl Launcher {
     /// reject a good version.
     pub(crate) async fn launch(&self, installers: &[Installer], state_dir: &Path, is_stopping: impl FnOnce() -> bool) {
         if is_on_trial() {
-            // Without a supervisor, nothing else would end a trial whose launcher is killed.
+            // Tie the trial's lifetime to the launcher. Without a supervisor, nothing else would end the trial if the
+            // launcher is killed.
             let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
         }
         if let Some(installer) = installers.iter().find(|installer| installer.is_agent && self.is_this_process)

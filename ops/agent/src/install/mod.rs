@@ -1,4 +1,4 @@
-//! Installs the contents that twins name, according to the box's `settings`.
+//! Installs the content files that twins name in `desired`, according to the box's `settings`.
 //!
 //! `follow` watches the twins' desired values. `installation` handles one value: it asks `decision` what to do, and
 //! records the result with `attempts`. The file is passed to an installer's `command`, to the systemd unit in `root`,

@@ -36,7 +36,7 @@ pub(super) struct RootRequest {
     pub(super) bytes: u64,
     #[serde(default)]
     pub(super) file_name: String,
-    /// The disk space that the unit's copy must leave to the outbox.
+    /// The free disk space to keep for the outbox when the root unit copies the file.
     #[serde(default)]
     pub(super) reserve_bytes: u64,
 }

@@ -110,7 +110,7 @@ impl Installer {
         })
     }
 
-    /// Checks the trusted comment of a valid signature, and returns its version.
+    /// Checks the trusted comment of a valid minisign signature, and returns the version that the comment names.
     pub(super) fn check_comment<'a>(&self, comment: &'a str) -> Result<&'a str, String> {
         let field = |prefix: &str| {
             let mut values = comment.split_whitespace().filter_map(|word| word.strip_prefix(prefix));

@@ -35,7 +35,7 @@ struct Driver {
     link: Link,
     schedule: Schedule,
     units: Vec<DrivenUnit>,
-    /// Earlier than all due times, so a read scheduled for this time goes first.
+    /// The driver's start time. It is earlier than all due times, so a read scheduled for this time goes first.
     started: Instant,
 }
 
@@ -103,7 +103,7 @@ impl Driver {
             writes.lost();
             let is_deleted = self.agent.twins.lock().by_id.get(&unit.twin).is_some_and(|twin| twin.is_deleted());
             if is_deleted {
-                // No device twin can show this fault, so report it as a failure of the box.
+                // The device's twin is deleted and cannot show this fault, so report it as a failure of the box.
                 let error = format!("its twin {} is gone, so edit the map; {reason}", unit.twin);
                 self.agent.health.set(&check_name(unit), Err(error));
             } else {

@@ -10,7 +10,7 @@ use super::register::{Register, Table};
 
 /// The bit of the function code that marks an exception.
 const EXCEPTION: u8 = 0x80;
-/// Transaction id, protocol id, length and unit.
+/// Size of the Modbus TCP header: transaction id, protocol id, length and unit.
 const TCP_HEADER_BYTES: usize = 7;
 const PDU_BYTES_MAX: usize = 253;
 

@@ -26,8 +26,8 @@ use crate::limits::{MODBUS_JITTER, MODBUS_SETTLE};
 /// Minimum size of a frame. Shorter stray input is noise, which many RS-485 drivers cause when they switch on or off.
 const FRAME_BYTES_MIN: usize = 4;
 
-/// Maximum number of extra reads to confirm a changed response. Allows for one read that a surplus frame contradicts,
-/// and three reads to compare.
+/// Maximum number of extra reads to confirm a changed response: one read that may be contradicted by a surplus frame,
+/// plus three reads whose responses are compared.
 const CONFIRMATIONS_MAX: usize = 4;
 
 /// The next Modbus TCP transaction id. Shared by all links, so that ids do not restart with a new connection or new
@@ -85,7 +85,7 @@ impl Link {
         Ok(words(span, request.data(&response)?))
     }
 
-    /// Writes a register. Only reading it back shows that the write took effect.
+    /// Writes a register. Success does not prove that the write took effect; only reading the register back does.
     pub(super) async fn write(&mut self, unit: u8, register: &Register, words: &[u16]) -> Result<(), Failure> {
         let request = Request::write(unit, register, words);
         request.data(&self.call(&request).await?).map(drop)
@@ -114,7 +114,7 @@ impl Link {
         Err(Failure::NoResponse("conflicting responses: check for a second master or a duplicate unit id".to_owned()))
     }
 
-    /// Listens for a second response, which follows if `response` was a stray frame. Returns true if a different
+    /// Waits for a second response, which would follow if `response` was a stray frame. Returns true if a different
     /// response arrives.
     async fn is_contradicted(&mut self, request: &Request, response: &[u8]) -> bool {
         let timeout = self.settings.timeout;

@@ -13,9 +13,9 @@ use super::block::{Block, Span};
 use super::frame::Failure;
 use crate::limits::{MODBUS_BAD_REGISTER_EVERY, MODBUS_BUSY_MAX, MODBUS_REJOIN_AFTER, MODBUS_RETRY_MAX, TICK};
 
-/// Number of `strikes` at which a block is split. A needless split costs only time.
+/// Number of `strikes` at which a block is split. It is low because a needless split costs only time.
 const SPLIT_STRIKES: u8 = 2;
-/// Number of `strikes` at which a register counts as ignored: a poll with its retry, and two more polls.
+/// Number of `strikes` at which the unit is considered to ignore a register: a poll with its retry, and two more polls.
 const IGNORED_STRIKES: u8 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,21 +56,21 @@ pub(super) struct Read {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
     Answered,
-    /// The unit responds, but confirms no value.
+    /// The unit responds that it is busy, which confirms none of its values.
     Busy,
     Missed,
     /// There was no response, as expected for a register that the unit is known to ignore.
     StillIgnored,
 }
 
-/// A block's words, or why the unit gives none.
+/// A block with the words that were read, or with the reason why the read failed.
 pub(super) type BlockResult = (Arc<Block>, Result<Vec<u16>, String>);
 
 #[derive(Debug)]
 pub(super) struct Polls {
     planned: Vec<Block>,
     entries: Vec<Poll>,
-    /// Consecutive unanswered requests. Two of them make a failed poll.
+    /// Number of consecutive unanswered requests. Two such requests count as one failed poll.
     pub(super) misses: u32,
     /// When the next request is due after an unanswered request.
     pub(super) retry_at: Instant,
@@ -234,7 +234,7 @@ impl Polls {
         self.entries.iter().filter(|poll| !poll.is_ignored()).map(every).min().unwrap_or(MODBUS_BAD_REGISTER_EVERY)
     }
 
-    /// The wait after a failed poll.
+    /// Returns the retry delay after a failed poll.
     pub(super) fn retry_wait(&self) -> Duration {
         self.interval().clamp(TICK, MODBUS_RETRY_MAX)
     }

@@ -15,7 +15,8 @@ use crate::limits::{MODBUS_BACKOFF_MAX, MODBUS_MISSES_MAX, TICK};
 
 /// Polling of a silent or slow unit pauses for this multiple of its request's duration.
 const REST_TIMES: u32 = 10;
-/// After a request that was expected to fail, all such requests wait for this multiple of its duration.
+/// After an unanswered request to a dead unit or an ignored register, all such requests wait for this multiple of its
+/// duration.
 const SPARE_TIMES: u32 = 5;
 /// A response counts as slow if it takes longer than `timeout / SLOW_DIVISOR`.
 const SLOW_DIVISOR: u32 = 4;
@@ -58,7 +59,7 @@ pub(super) struct NextRead {
     pub(super) read: Read,
 }
 
-/// The consequences of a request.
+/// The effects of a request's result: the block that was read, and the reachability to declare.
 pub(super) struct Noted {
     pub(super) block: Option<BlockResult>,
     /// The units whose reachability must be declared, by index.
@@ -111,8 +112,8 @@ impl Schedule {
         &mut self.units[index].polls
     }
 
-    /// Returns a unit's lease: the time within which it answers again or is found offline, even if all other units fail
-    /// first.
+    /// Returns a unit's lease duration: the time within which the unit either answers again or is detected as offline,
+    /// even if all other units fail first.
     pub(super) fn lease(&self, index: usize) -> Duration {
         let requests: usize = self.units.iter().map(|unit| unit.polls.len() + MODBUS_MISSES_MAX as usize / 2).sum();
         let timeouts = requests as u32 * READ_TIMEOUTS + REST_TIMES;
@@ -207,7 +208,7 @@ impl Schedule {
         Vec::new()
     }
 
-    /// Returns whether all units have failed, apart from those that were already dead.
+    /// Returns whether all units have stopped answering, not counting those that were already dead.
     fn is_silent(&self) -> bool {
         let misses: Vec<u32> = self.units.iter().filter(|unit| !unit.is_dead()).map(|unit| unit.unwitnessed).collect();
         let needed = if misses.len() < MANY_UNITS { 2 } else { 1 };

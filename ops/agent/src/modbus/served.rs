@@ -26,7 +26,7 @@ enum Part {
 
 #[derive(Debug, Default)]
 struct ServedTwin {
-    /// Each unit's part, by unit name.
+    /// Each unit's contribution to the twin's availability, by unit name.
     parts: BTreeMap<String, Part>,
     properties: BTreeSet<String>,
 }
@@ -94,7 +94,7 @@ impl ServedTwins {
         }
 
         agent.health.expect_only("modbus ", units().map(check_name).collect());
-        // Only maps that an earlier release has stored can fail this.
+        // This check can fail only for maps that an earlier release has stored.
         if let Err(error) = check_twins(buses) {
             agent.health.set("modbus maps", Err(error));
         }
@@ -118,8 +118,8 @@ impl ServedTwins {
 
     /// Declares a unit's reachability. `lease` applies if the unit answers.
     pub(super) fn declare(&self, agent: &Agent, (bus, unit): (&str, &Unit), reach: Reach, lease: Duration) {
-        // A dead unit may return with different values, so unsettle its desired values. Those of the twin's other units
-        // stay settled.
+        // A dead unit may return with different values, so mark its desired values as unsettled. The desired values of
+        // the twin's other units stay settled.
         if let Reach::Dead(_) = reach {
             let mut twins = agent.twins.lock();
             for register in unit.registers() {

@@ -1,7 +1,7 @@
-//! Tries the new addresses of a map before the map runs, so that a wrong address stops a rollout at its first box.
+//! Test-reads the new addresses of a map before the map runs, so that a wrong address stops a rollout at its first box.
 //!
-//! A value is tried only if the device delivers it now and the new map reads it from another address. So a device that
-//! is already dead or faulty blocks no map.
+//! A value is tested only if the device currently delivers it and the new map reads it from another address. So a
+//! device that is already dead or faulty never blocks a map.
 
 use twin_gateway::TwinId;
 
@@ -20,7 +20,8 @@ pub(crate) struct Regression {
 }
 
 impl Regression {
-    /// Returns whether the device still answers under the running maps. If not, it may have been given its new address.
+    /// Returns whether the device still answers under the running maps. If not, the device may have been reconfigured
+    /// to the address in the new maps.
     pub(crate) fn persists(&self, agent: &Agent) -> bool {
         is_polled(agent, &self.twin, &self.property)
     }

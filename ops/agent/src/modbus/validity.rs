@@ -21,7 +21,7 @@ pub(super) struct Validity {
 }
 
 impl Validity {
-    /// Parses the list of `invalid=`.
+    /// Parses the comma-separated list of the `invalid=` option.
     pub(super) fn add_invalid(&mut self, list: &str, format: Format, width: u16) -> Result<(), String> {
         for item in list.split(',') {
             if item == "none" {

@@ -126,7 +126,7 @@ impl Writes {
         }
     }
 
-    /// Forgets all attempts, because the unit is offline.
+    /// Forgets all write attempts, because the unit is offline. Rejections are kept.
     pub(super) fn lost(&mut self) {
         self.0.retain(|_, write| write.rejection.is_some());
     }
@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    /// Reads the value 1 each second for five minutes while 4 is desired. Returns the seconds of the writes, and the
-    /// rejections.
+    /// Simulates a register that reads as 1 each second for five minutes while 4 is desired. Returns the times of the
+    /// writes in seconds, and the rejections.
     fn play(options: &str, is_settled: bool, response: &Result<(), Failure>) -> (Vec<u32>, Vec<String>) {
         let register = Register::parse("x", &format!("holding 0 i16 write {options}")).unwrap();
         let mut desired = Desired { value: json!(4), revision: 2, is_settled };

@@ -1,7 +1,7 @@
 //! Decides when to send a command for a desired value, and when to reject the value. Does no I/O.
 //!
 //! A new desired value is sent immediately. After that, only fresh values from the device trigger a command. So a
-//! sleeping device is not flooded and causes no rejection, and cached values trigger neither.
+//! sleeping device is not flooded and causes no rejection, and cached values trigger neither commands nor rejections.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::twins::{Object, is_same};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Progress {
-    /// To be sent without waiting for the device.
+    /// The command must be sent without waiting for a message from the device.
     Due,
     Sent,
     Confirmed,
@@ -110,8 +110,8 @@ impl Commands {
         let mut is_held = facts.freshness != Freshness::Cached && facts.held.is_some_and(|held| includes(held, value));
         let known = self.by_property.get(property);
         if known.is_none_or(|command| !is_same(&command.value, value)) {
-            // Send the new value even if the device has it, if the command for the previous value may still take
-            // effect.
+            // If the command for the previous value may still take effect, send the new value even though the device
+            // already has it.
             is_held &= known.is_none_or(|command| command.progress != Progress::Sent);
             let progress = if facts.is_settled { Progress::Confirmed } else { Progress::Due };
             self.by_property

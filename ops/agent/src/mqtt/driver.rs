@@ -31,8 +31,8 @@ const SUBSCRIPTIONS_CHECK: &str = "mqtt subscriptions";
 /// their availability.
 pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) -> Vec<TwinId> {
     for rule in rules.iter().filter(|rule| rule.restart.is_none()) {
-        // A device with fixed topics can get commands before it has sent a message. Known devices are not served again,
-        // since that would recreate a deleted twin.
+        // Serve a device with fixed topics now, so that it can get commands before it has sent a message. Known devices
+        // are not served again, since that would recreate a deleted twin.
         if let Some(twin) = rule.fixed_twin().filter(|twin| *twin != agent.own_id).filter(|twin| {
             let is_known = agent.twins.lock().by_id.contains_key(twin);
             is_known || agent.gateway.link(twin) != TwinLink::NotServed || agent.serve(twin).is_ok()
@@ -100,7 +100,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Declares the availabilities that have changed, and sets the checks of bridges.
+    /// Declares the availabilities that have changed, and updates the self-test checks of the bridges.
     fn review(&mut self, broker_error: Option<&str>) -> Review {
         let agent = self.agent;
         let mut review = roster::review(&mut agent.twins.lock(), &self.intake.bridges, broker_error, Instant::now());

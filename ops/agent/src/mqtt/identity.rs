@@ -3,7 +3,7 @@
 use super::rule::{Reading, Rule};
 use crate::twins::{LocalTwin, Placeholders};
 
-/// Another device under the same twin id.
+/// A message whose source differs from the device that already owns the twin id.
 pub(super) struct Clash {
     /// Whether the message is certainly from another device, and so is dropped. Otherwise it may be from a second topic
     /// of the same device.

@@ -1,5 +1,5 @@
-//! Turns messages into reports and events, depending on whether each is fresh, retained or cached, or is an
-//! availability notice. Does no I/O.
+//! Turns MQTT messages into reports and events. The handling depends on whether a message is fresh, retained, cached by
+//! a bridge, or an availability notice. Does no I/O.
 //!
 //! **Invariant:** only a device's own, fresh message replaces one of its values or ends its silence.
 
@@ -108,8 +108,8 @@ impl Batch {
         }
         let members = self.drafts.served(id).reported.len();
         self.drafts.note_report(id, patch.clone());
-        // Save new members promptly: the cache determines which properties are numbers, and which a retained message
-        // may fill in.
+        // Save new members of `reported` promptly: the cached `reported` determines which properties are numbers, and
+        // which properties a retained message may fill in.
         if self.drafts.served(id).reported.len() > members {
             self.urgent.insert(id.clone());
         }
@@ -190,7 +190,8 @@ impl<'a> Intake<'a> {
                 }
             }
 
-            // Several maps may share a topic, each for its own kind of message.
+            // Several maps may share a topic, each for its own kind of message, so drop errors that only concern data
+            // that another rule has read.
             errors.retain(|error| !(readers > 0 && error.starts_with(NO_FIELDS) || readers > 1 && error == NOT_READ));
             errors.dedup();
             batch.unreadable.extend(errors.into_iter().map(|error| (message.topic.clone(), error)));
@@ -294,7 +295,8 @@ impl<'a> Intake<'a> {
         errors
     }
 
-    /// Records the placeholder values in a device's messages, which address its commands and identify it.
+    /// Records the placeholder values in a device's messages. These values identify the device, and form the topics of
+    /// its commands.
     fn bind(&self, batch: &mut Batch, rule: &Rule, reading: &Reading) {
         let draft = batch.drafts.served(&reading.twin);
         let is_new = !draft.topics.contains_key(rule.topic.as_str());

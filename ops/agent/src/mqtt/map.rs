@@ -1,5 +1,5 @@
-//! Parses one map of the `mqtt` part. A map has either its own topic, or a preset, which expands to a list of such
-//! maps.
+//! Parses one map of the `mqtt` part. A map has either its own topic or a preset. A preset expands to a list of maps
+//! with topics.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ pub(crate) fn parse_map(name: &str, body: Value, site: &str) -> Result<Vec<Rule>
     let mut body: Object = member(&place, body)?;
     let mut preset = body.remove("preset");
 
-    // A network server's preset is a single map, whose members serve as defaults.
+    // The preset of a LoRaWAN network server is a single map, whose members serve as defaults.
     if let Some(server) = preset.as_ref().and_then(NetworkServer::named) {
         server.fill(&mut body);
         body.entry("topic").or_insert_with(|| server.topic.into());

@@ -44,14 +44,14 @@ pub(super) struct Presence {
     notice: Option<bool>,
     /// The time left until a will or an offline notice takes effect. Stays set until the device is back.
     will: Option<Duration>,
-    /// Time since the device was heard.
+    /// How long the device has been silent.
     quiet: Duration,
-    /// Remaining time in which a will and a reconnect are attributed to the broker's outage.
+    /// Time left in which a will or a reconnect of the device is attributed to the broker's outage.
     reconnecting: Duration,
 }
 
 impl Presence {
-    /// Records a new reading, regardless of the device's clock. Returns whether the device has come back online.
+    /// Records a new reading, whatever its timestamp. Returns whether the device has come back online.
     pub(super) fn hear(&mut self, ends_will: bool) -> bool {
         let was_offline = self.is_offline();
         self.quiet = Duration::ZERO;

@@ -158,7 +158,7 @@ pub(super) fn review(twins: &mut LocalTwins, bridges: &Bridges, broker_error: Op
         let is_deleted = twin.is_deleted();
         let Some(device) = twin.mqtt.as_deref_mut() else { continue };
         if is_deleted {
-            // The gateway forgets the declarations of a device that it does not serve.
+            // Reset the declaration, since the gateway forgets the declarations of a device that it does not serve.
             device.declared = None;
             continue;
         }

@@ -12,12 +12,13 @@ use super::topic::TopicPattern;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{LocalTwin, Object, Placeholders, is_same};
 
-/// The name of the property that marks an availability topic: a map that reports it reads availability notices.
+/// The property name that marks an availability topic. If a map reports this property, its messages are read as
+/// availability notices.
 pub(super) const ONLINE: &str = "online";
 
 #[derive(Debug)]
 pub(crate) struct Rule {
-    /// The name of its map.
+    /// The name of the map that this rule belongs to.
     pub(crate) map: String,
     /// A key that is unique among the rules. Earlier releases stored a device's placeholders under it.
     pub(super) key: String,
@@ -28,7 +29,7 @@ pub(crate) struct Rule {
     pub(super) topic: TopicPattern,
     pub(super) twin: Template,
     pub(super) only: Option<TwinPatterns>,
-    /// JSON pointers to further placeholders, which tell devices apart.
+    /// Additional placeholders that distinguish devices, each with the JSON pointer to its value in the payload.
     pub(super) identity: BTreeMap<String, String>,
     /// Whether the rule's twins are meant to receive values from other sources too.
     pub(super) is_shared: bool,
@@ -98,8 +99,8 @@ impl Rule {
         self.commands.values().map(Template::prefix)
     }
 
-    /// Disables a map's `history` if another map reads the same list on the same topic. Maps written for earlier
-    /// releases used such a second map.
+    /// Disables a map's `history` if another map reads the same list of readings on the same topic. Configurations
+    /// written for earlier releases used such a second map.
     pub(crate) fn share_lists(rules: &mut [Self]) {
         let others: Vec<_> = rules.iter().map(|rule| (rule.topic.as_str().to_owned(), rule.values.clone())).collect();
         for rule in rules {
@@ -258,7 +259,7 @@ impl Rule {
             Some((ValueMap::name_of(name, property), value.clone()))
         };
         reading.events = self.events.iter().filter(|_| !is_retained).filter_map(event).collect();
-        // Zigbee2MQTT 1 sends the bare word by default, and Zigbee2MQTT 2 an object.
+        // For availability, Zigbee2MQTT 1 sends a plain string by default, and Zigbee2MQTT 2 sends an object.
         let is_bare_notice = self.values.reported.keys().eq([ONLINE]) && payload.is_string();
         let check = |item: &Value| match self.preset {
             None => self.values.check_fields(item, self.events.values()),

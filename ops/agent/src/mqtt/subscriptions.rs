@@ -16,7 +16,7 @@ pub(crate) struct Subscriptions<'a> {
 }
 
 impl<'a> Subscriptions<'a> {
-    /// The subscriptions that [`Broker::connect`](super::broker::Broker::connect) has asked for.
+    /// Creates the state for the subscriptions that [`Broker::connect`](super::broker::Broker::connect) has requested.
     pub(crate) fn new(rules: &'a [Rule]) -> Self {
         Self { rules, filters: Filters::of(rules, |_| false), retry_at: Instant::now() + MQTT_RESUBSCRIBE }
     }

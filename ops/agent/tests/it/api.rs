@@ -1,4 +1,4 @@
-//! The local API.
+//! Tests of the local API.
 
 use std::io::BufRead;
 

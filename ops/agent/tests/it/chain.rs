@@ -30,7 +30,7 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     publish.args(["-h", "127.0.0.1", "-p", port, "-t", "zigbee2mqtt/door-1", "-m", r#"{"contact": true}"#]);
     for store in 1..=3 {
         chain.until_shown(&format!("--json twin get store-{store}-fridge-1"), r#""temperature":4"#);
-        // Only a live message creates the twin, and the box may not have subscribed yet.
+        // Publish repeatedly: only a live message creates the twin, and the box may not have subscribed yet.
         let door = || {
             assert!(publish.status().unwrap().success());
             let shown = chain.twinctl(&format!("--json twin get store-{store}-door-1")).output().unwrap();

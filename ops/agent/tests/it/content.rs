@@ -87,7 +87,7 @@ fn a_content_crosses_the_line_once_although_its_fetcher_is_killed() {
     for (name, address, _) in &boxes {
         assert!(remote(*address, &get, "").body == video, "{name} sent other bytes");
     }
-    // None of this box's twins references the video.
+    // The box `bs-1` serves the video to a local program even though none of its twins references it.
     let get_local = format!("GET /v1/content/{id}");
     assert!(local(&store, "state", &get_local).body == video, "bs-1 sent other bytes");
     let line_bytes = transfers(&store)["lineBytes"].as_u64().unwrap() as usize;
@@ -98,7 +98,7 @@ fn a_content_crosses_the_line_once_although_its_fetcher_is_killed() {
     assert_eq!((part.status, &part.body[..]), (206, &video[262_140..262_150]));
     assert_eq!(remote(address, &format!("GET /content/{unnamed}"), "").status, 404);
 
-    // A damaged chunk ends the response, and is replaced from a neighbour.
+    // A damaged chunk truncates the response, and is then fetched again from a neighbouring box.
     let file = store.dir.path().join(name).join("content").join(id.to_string());
     std::fs::File::options().write(true).open(file).unwrap().write_all_at(&[255], 15 * CHUNK_BYTES as u64).unwrap();
     let cut = remote(address, &get, "").body;

@@ -1,4 +1,4 @@
-//! The routes of external drivers.
+//! Tests of the local API's routes for external drivers.
 
 use std::io::BufRead as _;
 

@@ -11,7 +11,7 @@ use crate::store::{Process, ask_agent};
 
 const PAGE: &str = include_str!("../../../../docs/everyday.md");
 const TABLES: [&str; 2] = ["sites.csv", "devices.csv"];
-/// Flags that confirm the losses caused by reverting a change, such as a limit that becomes looser again.
+/// Flags that confirm the losses that reverting a change may cause, such as the loosening of a limit.
 const REVERT: &str = "--prune --discard coverage,devices,keys";
 
 /// Applies the example chain and boots the boxes of its three stores. Modbus unit 4 is a freezer.
@@ -73,7 +73,7 @@ fn each_everyday_change_and_its_reversal_leave_the_listed_devices_polled() {
         TABLES.iter().zip(tables).for_each(|(name, text)| fs::write(example.folder.join(name), text).unwrap());
         apply(&example, flags);
 
-        // A revoked box would retry only after minutes.
+        // Restart the archived store's box: its key was revoked, so it would retry only after minutes.
         if was_archived {
             drop(boxes[2].kill().and_then(|()| boxes[2].wait()));
             boxes[2] = example.boot(3);

@@ -1,4 +1,4 @@
-//! Boxes that enrol from one image, and an operator who reaches them with `twinctl`.
+//! Tests of boxes that enrol from one shared image, and of an operator's remote access to them with `twinctl`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

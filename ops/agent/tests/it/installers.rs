@@ -244,7 +244,8 @@ fn the_root_unit_verifies_the_file_by_its_own_settings_and_a_busy_unit_is_retrie
     let listener = UnixListener::bind(dir.join("root.sock")).unwrap();
     // Serve each connection with a new process, as systemd does for a socket with `Accept=yes`.
     let unit = std::thread::spawn(move || {
-        // Beyond MaxConnections, systemd closes the connection, before or after the agent has sent its request.
+        // When the unit's `MaxConnections` is exceeded, systemd closes the connection, before or after the agent has
+        // sent its request.
         drop(listener.accept());
         let unread = listener.accept();
         until("the attempt", || fs::read(dir.join("state/installs/a.box.json")));

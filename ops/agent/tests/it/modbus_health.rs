@@ -19,7 +19,7 @@ const ALL: u8 = 255;
 /// A Modbus TCP gateway that forwards requests for any unit to the server's unit 3.
 struct Bridge {
     url: String,
-    /// The gateway closes the connection on any request for this unit. May also be [`NONE`] or [`ALL`].
+    /// The unit whose requests make the gateway close the connection. May also be [`NONE`] or [`ALL`].
     dead: Arc<AtomicU8>,
 }
 
@@ -163,7 +163,8 @@ fn a_change_at_the_panel_stays_until_the_unit_itself_has_been_offline() {
     let Some((server, bridge, mut store)) = start() else { return };
     store.desire("fridge", json!({"setpoint": 4}));
     store.until_reported("fridge", |reported| reported["setpoint"] == 4);
-    // The driver sends any write before its next poll, so reading back a second change proves that it did not write.
+    // The driver sends any write before its next poll. So if a second change at the panel is reported too, the driver
+    // has not overwritten the first.
     let mut value = 10;
     let mut change_at_panel = |store: &Store| {
         for _ in 0..2 {

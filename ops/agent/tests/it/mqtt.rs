@@ -53,7 +53,7 @@ fn a_bridge_reports_gets_commands_and_loses_nothing_while_the_agent_restarts() {
     assert_eq!(unreadable["count"], 2);
     assert!(unreadable["latest"][0].as_str().unwrap().contains("zigbee2mqtt/door light"), "{unreadable}");
 
-    // The broker keeps the commands for this session.
+    // Subscribe with a persistent session, so that the broker queues the commands between calls.
     let commands = |flags: &[&str]| {
         client("mosquitto_sub", "zigbee2mqtt/+/set/#")
             .args(["-v", "-c", "-i", "bridge", "-W", "60"])
@@ -108,7 +108,7 @@ fn a_broker_with_tls_is_used_only_if_its_certificate_is_from_the_given_ca() {
     store.desire(BOX, json!({"mqtt": {"zigbee": {"preset": "zigbee2mqtt", "readOnly": true}}}));
     let failures = || store.ask("GET /v1/status", "").1["selfTest"]["failures"].to_string();
     wait_for("the refused certificate", failures, |failures| failures.contains("invalid peer certificate"));
-    // A retained message creates no twin.
+    // Create the twin over REST, since a retained message does not create it.
     store.rest().put("twins/s1-door", json!({"site": "s1"})).expect(201);
     assert!(store.until_reported("s1-door", |_| true)["contact"].is_null());
 

@@ -43,7 +43,7 @@ fn a_will_a_broken_probe_and_a_dead_broker_show_in_the_twins() {
     let broker = start_broker();
     let store = Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}")]);
     let self_test = || store.ask("GET /v1/status", "").1["selfTest"].take();
-    // An availability message does not create a twin.
+    // Create the twin over REST, since an availability message does not create it.
     store.rest().put("twins/s1-plug", json!({"site": "s1"})).expect(201);
     publish("tele/plug/LWT", "Online", &["-r"]);
     store.desire(BOX, json!({"mqtt": {"plugs": {"preset": "tasmota", "readOnly": true}}}));

@@ -12,7 +12,7 @@ use twin_visible_skip::skipped;
 use crate::fleet::Chain;
 use crate::store::{AGENT, Process, ask_agent};
 
-/// Set in the process that runs a test inside its namespace.
+/// The environment variable that is set in the child process that runs a test inside its namespace.
 const INSIDE: &str = "TWINMESH_IN_NAMESPACE";
 
 /// Re-runs the calling test in a child process with its own network namespace. Returns the network in the child, and
@@ -159,7 +159,7 @@ impl Network {
 pub(crate) struct StoreBox {
     pub(crate) number: u8,
     pub(crate) name: String,
-    /// Setting this to `None` kills the agent.
+    /// The agent's process. Setting this to `None` kills it.
     pub(crate) agent: Option<Process>,
     dir: PathBuf,
     /// The number of reports that the device has sent.

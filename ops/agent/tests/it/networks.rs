@@ -66,7 +66,8 @@ fn boxes_of_one_image_share_an_uplink_after_the_proxys_death_and_with_new_addres
     network.start_agent(&mut boxes[proxy]);
     until_shared(&network, &mut boxes, "the proxy's return");
 
-    // The old addresses now belong to other boxes, and the sessions between them are broken.
+    // Rotate the LAN addresses: each old address now belongs to another box, which breaks the sessions between the
+    // boxes.
     for store_box in &boxes {
         store_box
             .ip(&format!("address flush dev lan0; address add 192.168.7.1{}/24 dev lan0", store_box.number % 3 + 1));

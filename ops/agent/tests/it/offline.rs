@@ -147,10 +147,10 @@ fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
     assert_eq!([test.not_editable, test.without_agent], [["/fan in s1"], ["unserved"]]);
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
     rest(&store, Method::PUT, "rules/warm", rule);
-    // A new session syncs at once.
+    // Restart the agent, since a new session syncs with the cell immediately.
     store.restart_agent();
     until_local(&store, "fridge", |twin| twin["rules"][0]["name"] == "warm" && twin["desired"]["fan"] == false);
-    // This response is sent only after the twins are saved.
+    // Force a save: the agent responds to this request only after the twins are saved.
     assert_eq!(store.ask("PUT /v1/twins/fridge", "").0, 204);
 
     store.stop_node();
@@ -209,10 +209,10 @@ fn the_scale_decides_offline_and_its_doubts_and_failure_reach_the_cluster_once()
         "behaviours/scale",
         json!({"where": "site = 's1'", "run": "store", "script": "scale.js", "code": code}),
     );
-    // A new session syncs at once.
+    // Restart the agent, since a new session syncs with the cell immediately.
     store.restart_agent();
     until_local(&store, "scale", |twin| twin["behaviour"]["name"] == "scale" && twin["desired"]["product"] == "none");
-    // This response is sent only after the twins are saved.
+    // Force a save: the agent responds to this request only after the twins are saved.
     let flush = |store: &Store| assert_eq!(store.ask("PUT /v1/twins/scale", "").0, 204);
     flush(&store);
 
@@ -263,7 +263,7 @@ fn a_revoked_box_refuses_edits_across_restarts_until_it_connects_again() {
     std::fs::write(store.dir.path().join("bs-1.json"), store.client().add_gateway("s1", "bs-1").unwrap()).unwrap();
     store.restart_agent();
     until("a session with the new credentials", || !is_refused(&store));
-    // This response is sent only after the twins are saved.
+    // Force a save: the agent responds to this request only after the twins are saved.
     assert_eq!(store.ask("PUT /v1/twins/label-7", "").0, 204);
     store.stop_node();
     store.restart_agent();
@@ -278,7 +278,7 @@ fn the_first_report_of_a_device_triggers_its_rule_and_its_behaviour() {
     rest(&store, Method::PUT, "rules/warm", rule);
     let code = "function turn({ change }) { return { state: change.temperature }; }";
     rest(&store, Method::PUT, "behaviours/last", json!({"run": "store", "code": code}));
-    // A new session syncs at once.
+    // Restart the agent, since a new session syncs with the cell immediately.
     store.restart_agent();
     assert_eq!(store.ask("PATCH /v1/twins/fridge/reported", r#"{"temperature": 9}"#).0, 202);
     until_local(&store, "fridge", |twin| twin["desired"]["fan"] == true && twin["behaviour"]["state"] == 9);

@@ -27,7 +27,7 @@ pub(crate) fn ask_agent(state_dir: &Path, request: &str, body: &str) -> (u16, Va
     Request::http_1_0(request).body(body).send(stream).unwrap().status_and_json()
 }
 
-/// The fields are dropped in order: the agent, the node, and then their directory.
+/// A node and an agent. The fields are dropped in order: the agent, the node, and then their directory.
 pub(crate) struct Store {
     agent: Option<Process>,
     node: Option<BlockingNode>,

@@ -73,7 +73,8 @@ pub(super) fn open_certificates(
 ) -> Result<Arc<NodeCertificates>, NodeError> {
     let absent = match (options.new_ca, facts.is_used) {
         (true, _) => MissingCaPolicy::IsGivenUp,
-        // Raft groups start only after the CA is durable, so a CA that is missing now was lost.
+        // A Raft group has run here, and groups start only after the CA is durable. So if the CA is missing now, it was
+        // lost.
         (false, true) => MissingCaPolicy::IsRefused,
         (false, false) => MissingCaPolicy::IsMade,
     };

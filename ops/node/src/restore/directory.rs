@@ -15,7 +15,7 @@ pub(super) struct RestoreDirectory {
     pub(super) path: PathBuf,
     /// The files created in the directory, to be removed on failure.
     pub(super) made: Vec<PathBuf>,
-    /// The directory did not exist before, so it is removed on failure too.
+    /// Whether the directory did not exist before. If so, it is removed on failure too.
     is_new: bool,
 }
 
@@ -82,8 +82,8 @@ impl RestoreDirectory {
 impl Drop for RestoreDirectory {
     fn drop(&mut self) {
         if !self.made.is_empty() {
-            // Safe to remove, because the directory was empty when it was claimed. Errors are ignored: most restores
-            // have no contents.
+            // The content folder is safe to remove, because the directory was empty when it was claimed. Errors are
+            // ignored, since most restores have no content folder.
             let _ = fs::remove_dir_all(self.path.join(twin_content::CONTENT_FOLDER));
         }
         // The marker was created first, so it is removed last. If a removal fails, the marker stays and no node starts
@@ -97,7 +97,8 @@ impl Drop for RestoreDirectory {
             }
         }
         if self.is_new {
-            // This fails if somebody else has put files there, which must stay.
+            // Removing the directory fails if somebody else has put files into it. That is intended, since those files
+            // must stay.
             let _ = fs::remove_dir(&self.path);
         }
     }

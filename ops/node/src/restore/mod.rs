@@ -58,7 +58,7 @@ pub struct RestoreOptions {
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreOutcome {
-    /// The backup's manifest: its node, and when it was taken.
+    /// The backup's manifest, which says from which node and when the backup was taken.
     pub manifest: BackupManifest,
     /// The restored node's lineage.
     pub lineage: u64,

@@ -19,7 +19,8 @@ use super::directory::RestoreDirectory;
 use super::{RestoreError, whole_twins};
 use crate::node::ca_seal;
 
-/// The first storage format that keeps the directory's rows in the cell's Raft group.
+/// The first storage format that keeps the cluster directory's rows in the first cell's Raft group, instead of in a
+/// separate group.
 const ONE_GROUP_SINCE: u32 = 4;
 
 /// Writes the node's files, one frame at a time.
@@ -36,7 +37,7 @@ pub(super) struct NodeRestorer<'a> {
     /// The Raft group whose rows are being read.
     group: Option<CellId>,
     ended: Vec<CellId>,
-    /// The contents for which a row was restored.
+    /// The ids of the content files whose rows have been restored.
     contents: BTreeSet<ContentId>,
     /// The row families encountered so far.
     families: BTreeSet<Family>,
@@ -57,7 +58,7 @@ impl<'a> NodeRestorer<'a> {
 
         for file in [twin_storage::DataFileKind::Log, twin_storage::DataFileKind::State] {
             directory.made.push(directory.path.join(file.file_name()));
-            // The file's temporary name while it is being created.
+            // Also track the temporary name that the file has while it is being created.
             directory.made.push(directory.path.join(format!("{}.new", file.file_name())));
         }
 
@@ -125,8 +126,8 @@ impl<'a> NodeRestorer<'a> {
         Ok(0)
     }
 
-    /// Writes one of the CA's files. The CA's key is encrypted if there is a state key. Otherwise it is written as it
-    /// is, encrypted or not.
+    /// Writes one of the CA's files. The CA's key is encrypted if there is a state key. Otherwise the key is written
+    /// unchanged, whether it is already encrypted or not.
     pub(super) fn write_file(&mut self, name: &str, content: Vec<u8>) -> Result<(), RestoreError> {
         if name != CA_KEY_FILE {
             return self.directory.write(name, 0o644, &content);
@@ -181,7 +182,7 @@ impl<'a> NodeRestorer<'a> {
         whole_twins::check(&mut self.restorer, &self.families)
     }
 
-    /// Completes the data files, and returns the contents whose files the node needs.
+    /// Completes the data files, and returns the ids of the content files that the node needs.
     pub(super) fn finish(self, node: &str) -> Result<BTreeSet<ContentId>, RestoreError> {
         for (group, name) in [(self.last_group(), "the cluster metadata"), (FIRST_CELL, "the first cell")] {
             if !self.ended.contains(&group) {

@@ -140,7 +140,7 @@ pub async fn recover(
 /// Opens the storage in a node's directory. Also returns whether its values are encrypted.
 fn open(directory: &Path, options: &RecoverOptions) -> Result<(Storage, bool), RecoverError> {
     let disk = DirectoryDisk::new(directory);
-    // Opening the storage would create missing files.
+    // Check that both data files exist, since opening the storage would create missing files.
     if let Some(missing) =
         [DataFileKind::Log, DataFileKind::State].map(|file| disk.path(file)).into_iter().find(|file| !file.exists())
     {

@@ -93,8 +93,8 @@ async fn alarms_overtake_reports_when_node_and_outbox_are_saturated() {
         overtook += u32::from(acked < raised.backlog_messages);
     }
     assert!(refused.load(Ordering::Relaxed) > before, "the outbox was full of reports meanwhile");
-    // If alarms queued behind the backlog, none would overtake it. The threshold is below 20 because more reports may
-    // be acked before the status is read.
+    // If alarms queued behind the backlog, no alarm would overtake it. The test requires only 10 of the 20 alarms,
+    // because more reports may be acked between an alarm's ack and the status read.
     assert!(overtook >= 10, "{overtook} of 20 alarms were acked before the reports that stood before them");
     assert_eq!(full.client.metric::<u64>("twinmesh_alarms_busy_total"), 0);
     assert!(full.client.metric::<u64>("twinmesh_alarms_total") >= 20);

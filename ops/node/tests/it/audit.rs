@@ -93,7 +93,7 @@ async fn import_is_logged_as_a_change_once_its_first_credentials_take_effect() {
     }
     import.end();
     assert_eq!(import.next(), None);
-    // The entry is written after the end of the response.
+    // The audit entry is written after the response has ended.
     let ended = wait_for(
         "the import's entry",
         || entries(&client, "?kind=changes"),

@@ -24,8 +24,8 @@ const DEVICE_DATA: [&str; 2] = ["useTunnel", "postMessages"];
 /// The SHA-256 of the default body, `{}` and a line feed.
 const EMPTY_OBJECT_SHA256: &str = "ca3d163bab055381827226140568f3bef7eaac187cebd76878e0b63e9e442356";
 
-/// Returns the request body for an operation. Only operations that refuse an empty object and can easily be made to
-/// succeed get a specific body.
+/// Returns the request body for an operation. An operation gets its own body only if it refuses `{}` and a valid body
+/// is easy to construct.
 fn body_of(operation: &str, receiver: SocketAddr) -> Value {
     match operation {
         "addGateway" => json!({"name": "x"}),

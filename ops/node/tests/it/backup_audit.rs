@@ -27,8 +27,8 @@ const CARTS: usize = 4;
 /// Number of 28 KB twins, enough to overflow the connections' buffers.
 const BULKY_TWINS: usize = 300;
 
-/// A behaviour that numbers the messages it sends to the other sites, and counts missing and duplicate messages from
-/// those sites.
+/// A behaviour that sends numbered messages to the other sites, and counts gaps and duplicates in the messages that it
+/// receives.
 const POST_OFFICE: &str = "function turn({ message, state }) {
     state ??= { sent: 0, missing: 0, doubled: 0, last: {}, closed: 0 };
     if (message.name === 'letter') {
@@ -87,7 +87,7 @@ fn tell_post_office(client: &Client, site: &str, name: &str) {
 }
 
 /// Makes each `POST_OFFICE` twin send its last message, waits for those messages, and checks that no message is
-/// missing. Returns the numbers of sent and of duplicate messages.
+/// missing. Returns the number of messages sent and the number of duplicates.
 fn close_post_offices(client: &Client) -> [u64; 2] {
     for (site, _) in SITES {
         tell_post_office(client, site, "close");
@@ -217,8 +217,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     // A delivery that times out is retried, so duplicates occur even without a restore.
     let [letters, doubled_without_restore] = close_post_offices(client);
 
-    // Retry a device replacement after the site has moved out of the first cell. The replaced twin's id stays in the
-    // first cell.
+    // Repeat a device replacement after its site has moved out of the first cell, where the replaced twin's id remains.
     put(client, "twins/old", &json!({"site": "store"}));
     let replace = || client.post("twins/old/replace", json!({"by": "new"}));
     answered(replace, &[200]);

@@ -1,4 +1,4 @@
-//! Tests of how a batch handles its lines.
+//! Tests how a batch request processes its NDJSON lines.
 
 use serde_json::json;
 

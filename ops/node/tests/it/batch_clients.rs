@@ -11,8 +11,8 @@ use crate::batch_stream::{Batch, NDJSON, PATH, Results, register, setting};
 use crate::http::{Endpoint, LAST_CHUNK, Request, write_chunk};
 use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
 
-/// Longer than both the node's timeout for a client that does not read and the operating system's timeout for
-/// unacknowledged TCP data.
+/// The timeout of the tests' waits. Exceeds both the node's timeout for a client that does not read and the operating
+/// system's timeout for unacknowledged TCP data.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Spawns a thread that keeps sending updates for 1,000 twins until the connection is closed. The thread returns the

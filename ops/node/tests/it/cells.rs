@@ -149,7 +149,7 @@ async fn gateway_reports_into_a_cell_led_by_another_node_and_any_node_serves_its
     assert_eq!(put(&clients[other], "twins/new", &json!({"site": "store"}))["site"], "store");
     assert_eq!(refused(|| n1.put("twins/label", json!({"site": "default"})), 409), "other-site");
 
-    // Requests that cannot be carried out in this cluster are refused with specific codes.
+    // Requests that conflict with the cluster's state or name an unknown cell are refused with specific error codes.
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
         ("DELETE", "sites/store", 409, "site-not-empty"),

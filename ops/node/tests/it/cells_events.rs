@@ -40,7 +40,8 @@ pub(super) async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
     }
 }
 
-/// Reads until the device's events with these numbers have arrived in order. Returns the resets received meanwhile.
+/// Reads the stream until the device events numbered `numbers` have arrived in order. Returns the reset events received
+/// meanwhile.
 #[track_caller]
 fn receive(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
     let (mut next, mut resets, begun) = (*numbers.start(), Vec::new(), Instant::now());
@@ -127,8 +128,8 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
         receive_without_loss(events, 11..=12);
     }
 
-    // Forge an event id that appears to come from an earlier start of the node, so it is not in the in-memory ring
-    // buffer. All events are therefore replayed from stored rows, which also record the site's moves.
+    // Forge an event id that appears to predate a restart of the node, so it is not in the in-memory ring buffer. All
+    // events are therefore replayed from stored rows, which also record the site's moves.
     let of_another_start = format!("{:016x}{}", 1, &old_id[16..]);
     receive_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
     for id in [format!("1:{old_id},9:{old_id}"), "nonsense".to_owned()] {
@@ -180,7 +181,7 @@ async fn observer_gets_a_reset_event_in_place_of_events_from_the_sites_time_in_a
         move_to(admin, cell);
         press(&gateway, number..=number).await;
     }
-    // Retried, since a stream ends when the leader changes, and a node may not know yet that the cell was removed.
+    // Retry, because a stream ends when the leader changes, and a node may not know yet that the cell was removed.
     let expect_gap = |client: &Client, id: &str| {
         until(|| sequence_up_to(observe(client, "events", id), 3), |heard| *heard == ["reset", "1", "reset", "3"]);
     };

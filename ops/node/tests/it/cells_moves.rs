@@ -24,7 +24,7 @@ pub(super) fn move_site(client: &Client, site: &str, cell: &str) {
     let has_stayed = |place: &Value| place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));
     let moved = || {
         put(client, site, &asked);
-        // The leader of a cell other than the first shows the move only after its registry replica has caught up.
+        // The leader of a cell other than the first reports the move only after its registry replica has caught up.
         until(place, |place| place["moving"].is_null() && (place["cell"] == cell || has_stayed(place)))
     };
     // Retry if the move was cancelled, which happens on a busy machine if the move makes no progress for ten seconds.

@@ -14,7 +14,7 @@ use crate::world::World;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Polls `path` until `holds` is true of the response's body, and returns the body.
+/// Polls `path` until the response body satisfies `holds`, and returns the body.
 #[track_caller]
 fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let read = || {

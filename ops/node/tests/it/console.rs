@@ -92,7 +92,7 @@ async fn console_code_is_single_use_and_its_token_shares_the_parents_scope_and_r
     assert!(logged["entries"].to_string().contains(shown["name"].as_str().unwrap()), "{logged}");
     admin.delete("tokens/desk").expect(204);
     assert_eq!(page.get("token").problem(401), "unauthorized");
-    // A new token with the same name does not revive the console token.
+    // Creating a new token with the deleted token's name does not make the console token valid again.
     admin.post("tokens", json!({ "name": "desk", "scope": "operate" })).expect(201);
     assert_eq!(page.get("token").problem(401), "unauthorized");
     world.node.shutdown().await;

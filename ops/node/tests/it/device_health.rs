@@ -1,5 +1,5 @@
-//! Tests how the device availability that a gateway declares shows in twins, queries, events, the site summary, metrics
-//! and system alarms.
+//! Tests how device availability, as declared by a gateway, appears in twins, queries, events, the site summary,
+//! metrics and system alarms.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,8 +101,8 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
     }
     clock.advance(Duration::from_secs(300));
-    // The outage's alarm is now overdue. If the site's system alarms were on, a device coming back online would trigger
-    // the alarm.
+    // The outage has now lasted long enough for an alarm. If the site's system alarms were on, any change in
+    // availability, even one device coming back online, would open the alarm.
     store.gateway.declare(&fridges[0], Availability::online()).unwrap();
     store.until("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
     open_alarms(&store, &[]);
@@ -201,7 +201,7 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
     // The twin `sleeper` disconnected before coverage was enabled, and must still be detected as offline.
     clock.advance(Duration::from_secs(28 * 3600));
-    // The scheduler does not notice a jump of the clock, so a patch makes the twin run and check its deadline.
+    // The scheduler does not notice the clock jump, so patch the twin to make it check its deadline.
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);
     assert_eq!(state(&world, "sleeper"), "offline");
     world.node.shutdown().await;

@@ -146,7 +146,7 @@ async fn replacement_gateway_takes_over_the_devices_of_an_offline_box() {
     let gateway = shop.gateway(&shop.credentials("g2"), new_state.path());
     gateway.attach(&listens).unwrap();
     example(&gateway, &label, 2.99).await;
-    // No takeover of `listens` yet: g1 may only be restarting, and g2 has no report from this device.
+    // The device `listens` is not taken over yet: g1 may just be restarting, and g2 has no report from this device.
     elsewhere(&gateway, &listens);
     shop.pass(Duration::from_secs(10));
     // The name of the serving gateway arrives in a separate frame, after the refusal.

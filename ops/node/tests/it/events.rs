@@ -102,7 +102,7 @@ async fn closed_event_streams_free_their_slots_within_retry_after() {
         drop(open);
         let after: u64 = refused.header("retry-after").unwrap().parse().unwrap();
         assert!(after <= 4, "{after}");
-        // Count the timeout (`Retry-After` plus one second) in polls rather than elapsed time, so that a stalled
+        // Measure the timeout (`Retry-After` plus one second) in polls rather than elapsed time, so that a stalled
         // machine does not fail the test.
         let mut polls_left = (after + 1) * 50;
         while client.metric::<u64>("twinmesh_observers") > 0 {
@@ -242,8 +242,8 @@ fn number(id: &str) -> u64 {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn slow_observer_gets_the_count_of_missed_events_and_can_replay_them() {
-    /// Enough events to exceed both an observer's maximum lag (8,192 events) and, at `EVENT_BYTES` each, the socket
-    /// buffers of both ends.
+    /// Enough events to exceed an observer's maximum lag (8,192 events). At `EVENT_BYTES` each, they also overflow the
+    /// socket buffers of both ends.
     const EVENTS: usize = 16_000;
     const EVENT_BYTES: usize = 500;
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
@@ -291,8 +291,8 @@ async fn slow_observer_gets_the_count_of_missed_events_and_can_replay_them() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn slow_observer_misses_no_acknowledged_device_event() {
-    /// Enough events to overflow both the node's 32 MiB of memory for observers and the socket buffers. Each number in
-    /// a payload takes many times more space in memory than as text.
+    /// Enough events to overflow both the node's 32 MiB of memory for observers and the socket buffers. The payloads
+    /// consist of numbers, which take many times more space in memory than as text.
     const EVENTS: i64 = 600;
     const NUMBERS: usize = 10_000;
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;

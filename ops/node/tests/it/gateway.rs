@@ -35,7 +35,7 @@ impl Store {
         Self { world, client, gateway, _state: state }
     }
 
-    /// Polls `path` until `holds` is true of the response's body, and returns the body.
+    /// Polls `path` until the response body satisfies `holds`, and returns the body.
     #[track_caller]
     pub fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let read = || {
@@ -148,7 +148,7 @@ async fn method_call_with_an_idempotency_key_runs_once_and_retries_get_its_resul
     let counted = calls.clone();
     store.gateway.on_method("count", move |_| {
         let count = counted.fetch_add(1, Ordering::SeqCst) + 1;
-        // Slow enough that the retries arrive while the call is in flight.
+        // The method is slow enough that the retries arrive while the call is in flight.
         async move {
             tokio::time::sleep(Duration::from_millis(300)).await;
             MethodAnswer { status: 200, payload: count.cast_signed().into() }
@@ -185,7 +185,7 @@ async fn method_call_with_an_idempotency_key_runs_once_and_retries_get_its_resul
     assert_eq!(call(client, "large", "l", json!({})).expect(200).json()["payload"].as_str().map(str::len), Some(4000));
     let cut = json!({"status": 200, "payload": null, "payloadCut": true});
     assert_eq!(call(client, "large", "l", json!({})).expect(200).json(), cut);
-    // After a timeout it is unknown whether the device acted, so a retry does not call it again.
+    // After a timeout it is unknown whether the device acted, so a retry does not invoke the method again.
     assert_eq!(call(client, "sleep", "s", json!({"timeoutSeconds": 1})).problem(504), "method-timed-out");
     assert_eq!(call(client, "sleep", "s", json!({"timeoutSeconds": 1})).problem(504), "outcome-unknown");
     // A call that reached no handler had no effect, so a retry runs it again.

@@ -36,7 +36,7 @@ async fn shutdown_transfers_leadership_before_closing_streams() {
         let whole = until(|| client.get("nodes").json(), |nodes| nodes["lossesSurvived"] == 1);
         let active = whole["nodes"].as_array()?.iter().position(|node| node["name"] == whole["active"])?;
         let events = Client { token: client.token.clone(), ..client_of(&nodes[active]) }.try_observe("events", "")?;
-        // The leader may have changed meanwhile.
+        // Discard the stream if the leader changed while it was being opened.
         nodes[active].cluster().is_ready().then_some((active, events))
     };
     let (active, mut events) = until(observed, Option::is_some).unwrap();

@@ -1,4 +1,4 @@
-//! The history names the author of each change of a twin, whichever API made it.
+//! Tests that a twin's history names the author of each change, whichever API was used.
 
 use serde_json::{Value, json};
 use twin_node::restore::{RestoreOptions, restore};

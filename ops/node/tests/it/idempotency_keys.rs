@@ -36,7 +36,7 @@ async fn retried_write_replays_its_outcome_and_has_no_second_effect() {
     assert_eq!(again.json(), client.get("twins/t").expect(200).json(), "the twin as it is now");
     assert_eq!(again.json()["properties"]["desired"]["n"], 2);
 
-    // A retry is replayed although the first attempt made its `If-Match` stale.
+    // A retry gets the replayed response, although the first attempt made its `If-Match` stale.
     let headers = [("Idempotency-Key", "k-2"), ("If-Match", "1-1-2")];
     let patch = || client.json("PATCH", "twins/t", &headers, json!({"desired": {"n": 3}}));
     assert!(!is_replayed(&patch().expect(200)));
@@ -136,7 +136,7 @@ async fn each_batch_item_has_its_own_idempotency_key() {
     }
     let item =
         |id: &str, n: u64, key: &str| format!("{}\n", json!({"id": id, "desired": {"n": n}, "idempotencyKey": key}));
-    // The second item repeats the first. The fourth reuses the first's key with another body.
+    // The second item repeats the first. The fourth item reuses the first item's key with a different body.
     let body = [item("t", 1, "k"), item("t", 1, "k"), item("u", 1, "k"), item("t", 2, "k")].concat();
     let results = Batch::open(&client).exchange(body.clone());
     let done = |id: &str| json!({"id": id, "status": 200, "version": 2, "desiredVersion": 2, "etag": "1-1-2"});
@@ -175,7 +175,7 @@ async fn retried_site_update_takes_effect_once_despite_intervening_writes() {
     assert_eq!(again.json()["enrolment"], "list", "the site as it is now");
     let reused = keyed(&client, "PUT", "sites/s", "k", json!({"enrolment": "list"}));
     assert_eq!(reused.problem(422), "idempotency-key-reused");
-    // A request that changes nothing uses up a key too, and a site's keys are limited.
+    // A request that changes nothing also uses up an idempotency key, and the number of keys per site is limited.
     for n in 1..8 {
         keyed(&client, "PUT", "sites/s", &format!("k-{n}"), json!({})).expect(200);
     }

@@ -31,7 +31,7 @@ pub const WITHOUT_SAMPLES: [(&str, &str); 4] = [
     ("twinmesh_sink_failing_cells", "sink"),
 ];
 
-/// Labels whose possible values are all exported by a new node, so that docs/metrics.md can list them.
+/// Labels for which a new node already exports every possible value, so that docs/metrics.md can list the values.
 const ENUMERATED_LABELS: [&str; 5] = ["certificate", "dbm", "event", "kind", "reason"];
 
 /// Renders docs/metrics.md from metrics in Prometheus text format 0.0.4.

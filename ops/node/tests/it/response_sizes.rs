@@ -11,7 +11,7 @@ use crate::http::{Client, Incoming};
 use crate::polling::until;
 use crate::world::{NO_TIMEOUT, World};
 
-/// Number of [`inflating`] twins that together exceed the size limit of a response.
+/// Enough [`inflating`] twins to exceed the size limit of one response.
 const TWINS: usize = 20;
 
 /// Returns a twin that is small when stored, but a megabyte as JSON, where `convergence` repeats the long key for each

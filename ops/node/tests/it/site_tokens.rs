@@ -54,8 +54,8 @@ fn text(response: &Response) -> String {
 }
 
 /// The operations that accept a site token, in addition to the operations on a twin's sections, `postMessages`, and the
-/// console's sign-in and sign-out. All other operations must refuse site tokens. A new operation may be listed here
-/// only once it is confined to the token's site.
+/// console's sign-in and sign-out. All other operations must refuse site tokens. Add a new operation here only after
+/// confining it to the token's site.
 const LIMITED: [&str; 51] = [
     "testTwinAlarms",
     "getVocabulary",

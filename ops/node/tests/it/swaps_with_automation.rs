@@ -71,8 +71,8 @@ async fn check_that_waiting_messages_return(remove_receiver: impl FnOnce(&Client
         const { to, numbers } = message.payload;
         return { send: numbers.map(payload => ({ to, site: 'hq', name: 'n', payload })) };
     }";
-    // The behaviour of `busy` loops forever, and is suspended after 100 such turns. So its last messages stay queued,
-    // however fast the machine is.
+    // The behaviour of `busy` loops forever, and is suspended after 100 timed-out turns. The twin's remaining messages
+    // therefore stay queued, however fast the machine is.
     for (twin, code) in
         [("sender", sender), ("busy", "function turn() { for (;;) {} }"), ("witness", "function turn() { return {}; }")]
     {

@@ -193,14 +193,15 @@ async fn posted_messages_for_unknown_twins_are_counted_and_do_not_fail_the_reque
     }
 }
 
-/// Defines the template `probe` for lists of messages, and the twin `probe` in the site `store`.
+/// Creates the template `probe`, which accepts lists of messages, and the twin `probe` in the site `store`.
 fn add_probe(admin: &Client) {
     put(admin, "sites/store", &json!({}));
     put(admin, "twins/probe", &json!({"site": "store"}));
     put(admin, "templates/probe", &json!({"messages": {"twin": "{/id}", "each": "", "reported": {"t": "/t"}}}));
 }
 
-/// Posts 256 messages with increasing values. Returns the resulting reported value `t` and version of `reported`.
+/// Posts 256 messages with increasing values. Returns the twin's reported `t` and the `$version` of `reported`
+/// afterwards.
 fn post_list(client: &Client, list: u64) -> [u64; 2] {
     let messages: Value = (1..=256).map(|number| json!({"id": "probe", "t": list * 256 + number})).collect();
     assert_eq!(answered(|| client.post("templates/probe/messages", messages.clone()), &[200])["taken"], 256);

@@ -41,7 +41,7 @@ async fn tokens_are_created_listed_and_revoked_without_a_restart() {
     admin.delete("tokens/ci").expect(204);
     assert_eq!(ci.get("twins/t").problem(401), "unauthorized");
     assert_eq!(admin.delete("tokens/ci").problem(404), "token-not-found");
-    // A new token with the same name does not revive the revoked one.
+    // Creating a new token with the same name does not make the revoked token valid again.
     let second = made(&admin, "ci", "read");
     assert_eq!(ci.get("twins/t").problem(401), "unauthorized");
     second.get("twins/t").expect(200);
@@ -218,8 +218,8 @@ async fn new_token_file_restores_access_but_a_revoked_one_stays_revoked() {
     node.shutdown().await;
 }
 
-/// Returns the expected scope of an operation, given its id, so that no scope changes by accident. New operations must
-/// be added here.
+/// Returns the scope that the operation with this id must require, so that the test catches accidental scope changes.
+/// New operations must be added here.
 fn expected(operation: &str) -> &'static str {
     let operate = [
         "putSite",

@@ -19,7 +19,8 @@ pub struct World {
     pub node: Node,
 }
 
-/// An `unread_timeout` (after which a node disconnects a client that does not read) so long that no test reaches it.
+/// A value for `unread_timeout` that no test reaches. After this timeout, a node disconnects a client that does not
+/// read.
 pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// A value for `unread_timeout` that is short enough for a test to wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -59,8 +59,8 @@ struct ExportParameters {
 /// The stream of export lines from one cell.
 struct CellExportLines {
     cell: CellId,
-    /// The cell's open response. `None` before the first request, and after the stream broke. A new request then starts
-    /// after the last line received.
+    /// The cell's open response. `None` before the first request and after the stream breaks; the next request then
+    /// resumes after the last line received.
     answer: Option<CellAnswer>,
     /// Received bytes that do not form a complete line yet.
     unread: Vec<u8>,
@@ -157,7 +157,7 @@ impl MergedExport {
     /// If a site moved between cells meanwhile, the lines could omit or duplicate its twins. In that case the lines are
     /// discarded, and all streams restart after the last line sent.
     async fn next_chunk(&mut self) -> Vec<u8> {
-        // A retry pauses site moves, but only for one chunk, so that a slow client cannot delay a move.
+        // Site moves are paused during a retry, but only for this one chunk, so that a slow client cannot delay a move.
         let mut hold = None;
         loop {
             let sent = self.sent.clone();
@@ -240,14 +240,15 @@ impl MergedExport {
 
 fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     if let Err(error) = serde_json::to_writer(&mut *out, line) {
-        // Without its final line, the client correctly treats the export as incomplete.
+        // The export then lacks its final line, so the client correctly treats it as incomplete.
         tracing::error!(%error, "failed to serialize the last line of an export");
     }
     out.push(b'\n');
 }
 
 impl CellExportLines {
-    /// Requests the cell's export, starting after the last line received. Returns its staleness.
+    /// Requests the cell's export, starting after the last line received. Returns the response's staleness in
+    /// milliseconds, if any.
     async fn begin(
         &mut self,
         rest: &RestState,

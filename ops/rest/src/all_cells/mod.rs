@@ -59,8 +59,8 @@ impl OldestCopyAge {
     }
 }
 
-/// Runs `ask`, which reads all cells, and retries it if a site moved between cells meanwhile, since each cell may have
-/// been read while the site was in the other cell. Stale reads are not retried.
+/// Runs `ask`, which reads all cells, and retries it if a site moved between cells meanwhile, since the result could
+/// then omit the site. Stale reads are not retried.
 async fn read_across_moves<T>(
     rest: &RestState,
     is_stale: bool,

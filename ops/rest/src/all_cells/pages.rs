@@ -30,7 +30,7 @@ pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<CellPage<K, T>>, limit: usize)
 mod tests {
     use super::*;
 
-    /// Returns a cell's page after a key.
+    /// Returns the page of `cell` that starts after the key `after`.
     fn page(cell: &[u32], after: Option<u32>, limit: usize) -> CellPage<u32, ()> {
         let mut behind = cell.iter().copied().filter(|key| after.is_none_or(|after| *key > after));
         let items: Vec<(u32, ())> = behind.by_ref().take(limit).map(|key| (key, ())).collect();

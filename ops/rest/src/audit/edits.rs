@@ -12,7 +12,7 @@ use crate::limits::{AUDIT_EDIT_LINES_MAX, AUDIT_EDIT_WINDOWS};
 /// can add an entry.
 #[derive(Debug, Default)]
 pub(super) struct EditLineBudgets {
-    /// Number of audit windows that have ended in this period.
+    /// Number of one-minute audit windows that have ended in this period.
     windows: u32,
     gateways: HashMap<GatewayId, GatewayEdits>,
 }
@@ -38,7 +38,7 @@ impl EditLineBudgets {
         has_room
     }
 
-    /// Ends an audit window, and returns one line for each gateway with omitted edits.
+    /// Ends a one-minute audit window, and returns a summary line for each gateway that had edits omitted from the log.
     pub(super) fn end_window(&mut self) -> Vec<Record> {
         let mut records = Vec::new();
         for (gateway, edits) in self.gateways.iter_mut().filter(|(_, edits)| edits.omitted > 0) {

@@ -12,7 +12,7 @@ use crate::limits::AUDIT_TEXT_BYTES_MAX;
 pub enum Kind {
     /// Administrative changes, which require scope `operate`.
     Changes,
-    /// Changes to twins.
+    /// Writes to twins.
     Steering,
     /// Security events, such as refused credentials.
     Security,
@@ -40,44 +40,45 @@ impl Kind {
 pub struct Record {
     #[expect(missing_docs, reason = "a comment would change the OpenAPI description")]
     pub kind: Kind,
-    /// The request's method and route, or the name of the event.
+    /// The request's HTTP method and route, such as `DELETE /sites/{id}/gateways/{name}`, or the name of the event.
     pub what: String,
-    /// Name of the admin token or person.
+    /// Who acted, such as the name of a token or a person.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub who: Option<String>,
-    /// The client's address, or the proxy's if the request came through one.
+    /// The client's network address, or the proxy's address if the client connected through a proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The object that the request or event concerned.
+    /// The resource that the request or event affected, such as a request path, a twin or a gateway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Human-readable details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// HTTP status of the response. If absent from a change, the change was started and its outcome is unknown.
+    /// HTTP status of the response. If absent from an entry of kind `changes`, the request was started but its outcome
+    /// was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     /// The error code, if the request was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// Number of the entry that recorded the start of this change.
+    /// Sequence number (`n`) of the entry that recorded the start of this request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<u64>,
     /// Number of occurrences, if this entry aggregates several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// The tool that the request's header `Twinmesh-Via` names, such as `config-apply`.
+    /// The value of the request's `Twinmesh-Via` header, which names the calling tool, such as `config-apply`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
-    /// The definition that the request has changed or deleted, without secrets; or the site's former title, tags and
-    /// time zone.
+    /// The previous state of the resource that the request changed or deleted: a definition, without its secrets, or a
+    /// site's title, tags and time zone. Empty if the node's state is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub former: Option<serde_json::Value>,
 }
 
 impl Record {
-    /// A record without details.
+    /// Creates a record with all optional fields unset.
     pub fn new(kind: Kind, what: impl Into<String>) -> Self {
         let (who, from, target, detail, status, code, begun, count, via, former) = Default::default();
         Self { kind, what: what.into(), who, from, target, detail, status, code, begun, count, via, former }

@@ -1,8 +1,8 @@
 //! Reads the audit log, newest first.
 //!
 //! A change has a start line and an outcome line. A page omits the start line if the outcome is logged, possibly in a
-//! newer file. The finished changes of each full file are therefore cached, so that reading all pages takes time linear
-//! in the size of the log.
+//! newer file. So that reading all pages takes time linear in the size of the log, the reader caches, for each full
+//! file, which start lines in older files have their outcome in that file.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -142,8 +142,8 @@ mod tests {
     const FILES: u64 = 40;
     const LINES_OF_FILE: u64 = 10;
 
-    /// Writes a series whose last line is the outcome of the change in its first line. All other lines are changes
-    /// without an outcome.
+    /// Writes a series in which the last line is the outcome of the change that the first line starts. All other lines
+    /// are changes without an outcome.
     fn write_series(dir: &Path) {
         for file in 0..FILES {
             let mut content = Vec::new();

@@ -1,5 +1,5 @@
 //! Aggregates each caller's repeated refusals and rate-limits the caller's audit lines, so that even a week of refusals
-//! does not push other entries out of a series.
+//! does not push other entries out of the audit log.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,8 +26,8 @@ struct CallerRefusals {
 }
 
 impl RefusalBudgets {
-    /// Returns the record if it should be logged, and otherwise only counts it. Refusals with the same `identity` are
-    /// repeats.
+    /// Returns the record if it should be logged; otherwise counts the refusal and returns `None`. Refusals with the
+    /// same `identity` are repeats.
     pub(super) fn admit(&mut self, caller: String, identity: String, record: Record) -> Option<Record> {
         let own = self.callers.entry((record.kind, caller)).or_default();
         if own.used < AUDIT_REFUSAL_LINES_MAX && own.written.insert(identity) {

@@ -78,7 +78,7 @@ struct EventLabels {
     event: &'static str,
 }
 
-/// The source name under which all sources beyond the limit are counted.
+/// The placeholder source under which events are counted once a window has reached its limit of distinct sources.
 const OTHERS: &str = "others";
 
 /// Counts security events and writes them to the audit log. Cheap to clone.
@@ -169,7 +169,7 @@ impl SecurityMonitor {
     pub fn new(audit: AuditLog) -> Self {
         let counted = Family::<EventLabels, Counter>::default();
         for event in SecurityEventKind::ALL {
-            // Export each counter from the start, so that the first event shows as an increase.
+            // Export each counter at zero from startup, so that the first event shows as an increase.
             drop(counted.get_or_create(&EventLabels { event: event.as_str() }));
         }
         Self(Arc::new(SecurityMonitorInner {
@@ -238,7 +238,7 @@ impl SecurityMonitor {
         }
     }
 
-    /// Returns the record of a refused write if it should be logged, and otherwise only counts it.
+    /// Returns the record of a refused write if it should be logged; otherwise counts the refusal and returns `None`.
     pub(crate) fn refused_write(&self, mut record: Record) -> Option<Record> {
         record.clip();
         let Record { what, target, code, detail, .. } = &record;
@@ -254,8 +254,8 @@ impl SecurityMonitor {
         }
     }
 
-    /// Writes the aggregated repeats, and starts a new audit window. Called once a minute, and with `is_last` at
-    /// shutdown.
+    /// Writes the aggregated repeats, and starts a new audit window. Called once a minute, and once more at shutdown
+    /// with `is_last` set.
     pub fn gather(&self, is_last: bool) {
         let window = std::mem::take(&mut *self.0.window.lock());
         for ((event, source), gathered) in window {

@@ -103,7 +103,7 @@ impl AuditLog {
     /// Writes a first entry to the changes series, if that series is empty.
     pub async fn begin_with(&self, what: &str, detail: String) {
         if self.read(vec![Kind::Changes], u64::MAX, 1).await.is_ok_and(|page| page.lines.is_empty()) {
-            // A failure is logged and counted.
+            // Ignore the result: the audit log itself reports and counts a failed write.
             drop(
                 self.write(Record { detail: Some(detail), status: Some(200), ..Record::new(Kind::Changes, what) })
                     .await,

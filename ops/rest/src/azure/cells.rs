@@ -36,7 +36,7 @@ pub(super) async fn of_cell(
 
 async fn find(rest: &RestState, route: &Route, request: &ServiceRequest) -> Result<CellId, HttpProblem> {
     let named = request.path().split('/').nth(2).and_then(|id| percent_decode(id).ok());
-    // Every cell refuses an invalid id, so the first cell will do.
+    // Every cell refuses an invalid id, so route such a request to the first cell.
     let Some(device) = named.and_then(|id| TwinId::new(&id).ok()) else { return Ok(FIRST_CELL) };
     // With `If-Match`, the request updates an existing device.
     let registers = route.cell == CellOf::NewTwin && !request.headers().contains_key(IF_MATCH);

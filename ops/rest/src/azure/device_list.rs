@@ -16,7 +16,7 @@ use crate::request::query::QueryParameters;
 use crate::response_memory::{answer_slot, counted_response};
 use crate::routing::forward::{CellRequest, unavailable};
 
-/// Lists up to `top` devices, with their keys if the policy may register devices.
+/// Lists up to `top` devices. Includes their keys if the caller's access policy may register devices.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // Azure IoT Hub treats an out-of-range `top` as the maximum.
     let top = QueryParameters::read(&request, &["top"])?.number("top", 0..=u64::MAX)?;

@@ -63,7 +63,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
     Ok(format!("{incarnation}-{mark:016x}"))
 }
 
-/// Returns a device, with its keys if the policy may register devices.
+/// Returns a device. Includes its keys if the caller's access policy may register devices.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
@@ -126,8 +126,9 @@ pub(super) async fn put(
     let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
     let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
     if !added.is_new {
-        // Registering an existing device succeeds only if the request has credentials, and the device either has the
-        // same credentials (a retry after a lost response), or has no credentials and was never attached.
+        // Registering an existing device succeeds only if the request has credentials, and one of two conditions holds:
+        // the device has the same credentials (a retry after a lost response), or it has no credentials and was never
+        // attached.
         let is_unused = present == DeviceCredentials::default() && document.attachment == AttachmentNo::default();
         if credentials == DeviceCredentials::default() || present != credentials && !is_unused {
             let detail = format!("device {device} is already registered; send If-Match to update it");
@@ -236,7 +237,7 @@ pub(super) fn identity(
         "etag": etag(rest, document)?,
         "status": authentication::status(is_disabled),
         "statusReason": document.status_reason,
-        // Neither timestamp is stored, but if they are missing, the Java SDK cannot update a device that it has read.
+        // Twinmesh stores neither timestamp, but without them the Java SDK cannot update a device that it has read.
         "statusUpdatedTime": NEVER,
         "connectionStateUpdatedTime": NEVER,
         "connectionState": if connected && !is_declared_offline(document) { "Connected" } else { "Disconnected" },
@@ -353,7 +354,8 @@ impl DevicePutFields {
         format!("{by}{}", if self.is_disabled == Some(true) { ", disabled" } else { "" })
     }
 
-    /// The credentials that replace `present`, for a device whose current keys are `keys`.
+    /// Returns the device's credentials after this request, given its current credentials `present` and its current
+    /// `keys`.
     fn credentials_replacing(
         &self,
         present: &DeviceCredentials,

@@ -29,7 +29,8 @@ use crate::routing::guard::guard;
 use crate::routing::request_log::observe;
 use crate::routing::table::{RouteTable, RoutedPath};
 
-/// Prefix of the `api-version` query parameter, which every request carries and which is ignored.
+/// Prefix of the `api-version` query parameter. Azure's SDKs send this parameter with every request, and Twinmesh
+/// ignores it.
 const API_VERSION: &str = "api-version=";
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Query parameter that is added to twin writes, so that the admin API's handlers rewrite desired values even if they
@@ -165,7 +166,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
 fn admin_api_uri(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let given = request.query_string().split('&').filter(|pair| !pair.is_empty() && !pair.starts_with(API_VERSION));
     let path = request.uri().path();
-    // Azure IoT Hub sends desired values again, with a new version, even if they are unchanged.
+    // Azure IoT Hub resends written desired values to the device, with a new version, even if they are unchanged.
     let is_change = path.starts_with("/twins/") && matches!(*request.method(), Method::PATCH | Method::PUT);
     let query = given.chain(is_change.then_some(SET_AGAIN)).collect::<Vec<_>>().join("&");
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };

@@ -77,7 +77,8 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     Ok(response)
 }
 
-/// Lists import and export jobs. The list is always empty, but `az iot hub job list` always requests it.
+/// Lists import and export jobs. The list is always empty; the route exists because `az iot hub job list` always
+/// requests it.
 pub(super) async fn list_transfers(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     answer(StatusCode::OK, &json!([]))

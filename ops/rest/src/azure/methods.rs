@@ -1,4 +1,4 @@
-//! `/twins/{id}/methods`: a direct method.
+//! `/twins/{id}/methods`: invokes a direct method on a device.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -68,7 +68,7 @@ pub(super) fn check_token_host(rest: &RestState, request: &ServiceRequest) -> Re
     Err(unauthorized(why))
 }
 
-/// Whether `given` is the host `name`, with or without a port.
+/// Returns true if `given` is the host name `name`, optionally followed by a port.
 fn is_host(given: &str, name: &str) -> bool {
     let port = given.len().checked_sub(name.len()).and_then(|_| given.get(name.len()..));
     given.get(..name.len()).is_some_and(|host| host.eq_ignore_ascii_case(name))

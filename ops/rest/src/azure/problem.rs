@@ -45,7 +45,7 @@ pub(super) fn code(problem: &HttpProblem) -> (u32, &'static str) {
 
 fn answer(problem: &HttpProblem) -> HttpResponse {
     let (number, name) = code(problem);
-    // Start from the problem's own response, to keep headers such as `Retry-After`.
+    // Build on the problem's own response, to keep headers such as `Retry-After`.
     let mut response = problem.response();
     *response.status_mut() = StatusCode::from_u16((number / 1000) as u16).unwrap_or(problem.status());
     let headers = response.headers_mut();

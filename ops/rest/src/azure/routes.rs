@@ -1,5 +1,5 @@
-//! The routes of Azure IoT Hub's service API. Requests are signed with a shared access policy, so site tokens do not
-//! apply.
+//! The routes of Azure IoT Hub's service API. Requests are signed with the key of a shared access policy, so site
+//! tokens do not apply.
 
 use super::{bulk, device_list, devices, jobs, methods, query, twins};
 use crate::openapi::idempotency::TWIN_KEYS;

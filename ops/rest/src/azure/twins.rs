@@ -1,5 +1,5 @@
-//! `/twins/{id}`: the admin API's twin operations, in Azure's format. Twins are created with their devices, never by a
-//! PUT here.
+//! `/twins/{id}`: the admin API's twin operations, in Azure's format. A twin is created by registering its device,
+//! never by a PUT on this route.
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::IF_MATCH;

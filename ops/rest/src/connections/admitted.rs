@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::unauthenticated::AnonymousConnection;
 use crate::limits::BACKUP_UNREAD_TIMEOUT;
 
-/// A TCP stream with its tracker in the set of unauthenticated connections. Reads and writes fail once the connection
-/// is evicted from that set.
+/// A TCP stream, and the tracker that counts it among the unauthenticated connections. Reads and writes fail once the
+/// tracker reports that the connection was evicted.
 #[derive(Debug)]
 pub(crate) struct TrackedStream {
     stream: TcpStream,

@@ -1,5 +1,5 @@
-//! Serves HTTP on the streams that standbys open to this node. They run on the REST server's main thread, which has
-//! little else to do. Connections to the port that MQTT shares with Azure's API are served the same way.
+//! Serves HTTP on the streams that standbys open to this node. The streams are served on the REST server's main thread,
+//! which is otherwise mostly idle. Connections to the port that MQTT shares with Azure's API are served the same way.
 //!
 //! **Invariant:** everything that is recorded or limited by address (the audit log, the limit on unauthenticated
 //! connections) uses the client's address, not the standby's.

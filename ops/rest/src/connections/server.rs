@@ -101,7 +101,7 @@ impl ServiceKind {
 }
 
 impl RestServer {
-    /// Serves the API on a bound listener; over TLS if a configuration is given.
+    /// Serves the API on a bound listener, over TLS if `tls` is given.
     pub async fn start(options: RestOptions, listener: TcpListener, tls: Option<RestTls>) -> io::Result<Self> {
         let state = Data::new(RestState::new(options));
         let server = Self::start_service(ServiceKind::Node(state.clone()), listener, tls).await?;
@@ -200,7 +200,7 @@ async fn serve(
     }
     .run();
 
-    // Fails only if the caller has abandoned the start.
+    // Sending fails only if the caller has stopped waiting for the server to start.
     let _ = started.send(server.handle());
     let forwarded = actix_web::rt::spawn(async { tokio::join!(forwarded, azure) });
     let served = server.await;
@@ -219,8 +219,8 @@ fn configure(listener: &TcpListener, unread_timeout: Duration) -> io::Result<()>
     socket.set_tcp_user_timeout(Some(unread_timeout))?;
     // Without `TCP_NODELAY`, a response that is sent in two writes would wait 40 ms for the client's delayed ACK.
     socket.set_tcp_nodelay(true)?;
-    // Listen again with a larger backlog. The standard library's backlog is short, and a client that finds it full
-    // retries only after a second.
+    // Call `listen` again to enlarge the accept backlog. The standard library's backlog is small, and a client that
+    // finds it full retries only after a second.
     socket.listen(BACKLOG)
 }
 
@@ -242,8 +242,8 @@ fn plain(
 /// Builds the HTTP service for connections over TLS.
 ///
 /// **Invariant:** a connection that never completes its handshake counts as unauthenticated like any other. No TLS
-/// state is allocated before its first byte: in a flood, most connections send nothing, or are closed by the time they
-/// are accepted.
+/// state is allocated before the connection's first byte arrives, because in a flood most connections send nothing, or
+/// are closed by the time they are accepted.
 fn over_tls(
     serves: &ServiceKind,
     stopping: GracefulShutdownSignal,

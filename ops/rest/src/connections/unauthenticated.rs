@@ -3,14 +3,14 @@
 //! Any host can open a connection, and then send nothing, half of a TLS handshake, or an occasional byte.
 //!
 //! **Invariant:** at most [`UNAUTHENTICATED_HTTP_MAX`] unauthenticated connections stay open. At the limit, a new
-//! connection is admitted, and evicts the oldest connection of the source with the most connections. A connection is
-//! counted only from the node's first read of it, however fast others arrive. So a client that presents its token
-//! immediately is served, and a slower client, as with TLS over a slow link, is evicted only if no source has more
-//! connections than its own.
+//! connection is admitted, and evicts the oldest connection of the source with the most connections. However fast
+//! connections arrive, each one starts to count only when the node first reads from it. So a client that presents its
+//! token immediately is served. A slower client, such as a TLS client on a slow link, is evicted only if no other
+//! source has more connections than the client's source.
 //!
 //! An authenticated connection is never evicted, unless [`AUTHENTICATED_MAX`] connections were already authenticated:
-//! it then keeps counting as unauthenticated. When the process runs short of file descriptors, the limit is
-//! [`UNAUTHENTICATED_SHORT_OF_FILES_MAX`].
+//! it then keeps counting as unauthenticated. When the process runs short of file descriptors, the limit on
+//! unauthenticated connections drops to [`UNAUTHENTICATED_SHORT_OF_FILES_MAX`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -98,8 +98,8 @@ impl AnonymousConnectionIndex {
         Some(connection)
     }
 
-    /// Returns the connection to evict: the oldest connection from the source, or tied sources, with the most
-    /// connections.
+    /// Returns the connection to evict: the oldest connection of the source with the most connections. If several
+    /// sources tie, the oldest connection among them is chosen.
     fn next_to_evict(&self) -> Option<u64> {
         let most = self.by_source.values().max();
         self.by_age.iter().find(|(_, of)| self.by_source.get(&of.source) == most).map(|(number, _)| *number)
@@ -121,7 +121,7 @@ struct AnonymousConnectionSlot {
     is_authenticated: AtomicBool,
     /// Whether the connection took one of the process's last file descriptors.
     is_short_of_files: bool,
-    /// Set when a backup starts on the connection, until the socket's timeout has been extended.
+    /// Set when a backup starts on the connection, and cleared when the socket's timeout is extended.
     takes_backup: AtomicBool,
     /// Cancelled once the client has closed its sending side, which usually means that it closed the whole connection.
     left: CancellationToken,
@@ -182,11 +182,11 @@ impl AnonymousConnection {
         Ok(())
     }
 
-    /// Notes that the node reads from the connection. The first call adds the connection to the table, and evicts
-    /// another if the table is full.
+    /// Records a read from the connection. The first call adds the connection to the table, and evicts another
+    /// connection if the table is full.
     ///
     /// # Errors
-    /// The error of `peer`, if the connection is already closed.
+    /// The error that `peer` returns if the connection is already closed.
     pub(crate) fn note_read(&self, peer: impl FnOnce() -> io::Result<SocketAddr>) -> io::Result<()> {
         let AnonymousConnectionSlot { number, end, all, is_authenticated, .. } = &*self.0;
         if is_authenticated.load(Ordering::Relaxed) || number.load(Ordering::Relaxed) > 0 {

@@ -12,7 +12,7 @@ use twin_cluster::CellHandle;
 
 use super::collected::MetricWriter;
 
-/// Writes the node's counters, and the state of the sinks in the cells that it leads.
+/// Writes this node's automation counters, and the state of the sinks in the cells that the node leads.
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let counters = &cluster.feature_context().settings::<AutomationSettings>().counters;
     for (name, help, counter) in [

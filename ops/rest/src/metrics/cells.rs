@@ -169,7 +169,7 @@ impl CellMetricsWriter<'_, '_> {
         )
     }
 
-    /// Writes the gateways' metrics as sums: with a label for each gateway there would be ten thousand series.
+    /// Writes the gateway metrics, aggregated over all gateways. A label per gateway would create ten thousand series.
     fn gateways(&mut self) -> fmt::Result {
         let help = "Messages in the outboxes of connected gateways";
         self.gauge("twinmesh_gateway_backlog_messages", help, |cell| Some(cell.gateways.backlog_messages))?;

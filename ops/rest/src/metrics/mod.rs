@@ -1,4 +1,4 @@
-//! The metrics that `/metrics` serves: a test generates docs/metrics.md from their help texts.
+//! The metrics that `/metrics` serves. A test generates docs/metrics.md from their help texts.
 
 mod audit;
 mod automation;

@@ -110,7 +110,7 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
     }
 
     if conditional {
-        // The last alternative is a twin's `etag` member, sent back without quotes.
+        // The pattern's last alternative matches a twin's `etag` member, which a client may send back without quotes.
         let any_or_tags = r#"^(\*|(W/)?"[!#-~]*"(, *(W/)?"[!#-~]*")*|[!#-)+\--~]+)$"#;
         let (matching, none, none_pattern) = if is_read {
             // A read accepts any `If-None-Match` value: anything other than the current etag simply does not match.
@@ -160,7 +160,8 @@ pub(crate) fn text_parameter(
         .build()
 }
 
-/// Adds the errors that any operation may return, and gives every error the problem body.
+/// Adds the error responses that any operation may return, and sets the body of every error response to the problem
+/// schema.
 fn add_problems(operation: &mut Operation, path: &str, method: &Method) {
     let mut errors = vec![
         ("400", "Malformed path, query, header or body"),

@@ -25,8 +25,8 @@ pub(super) fn normalise(part: &mut Value) {
     }
 }
 
-/// Keeps only JSON among a request body's media types, and mentions the others in its description. For a body with
-/// several media types, openapi-python-client writes code that fails on import or when called.
+/// Removes all media types except JSON from a request body, and mentions the removed types in the body's description.
+/// For a body with several media types, openapi-python-client writes code that fails on import or when called.
 fn list_only_json(body: &mut Value) {
     let Some(content) = body["content"].as_object_mut().filter(|content| content.contains_key(JSON)) else { return };
     let others: Vec<String> = content.keys().filter(|media_type| *media_type != JSON).cloned().collect();

@@ -7,25 +7,25 @@ use twin_core::availability::{AvailabilityState, StoredAvailability};
 use twin_core::time_text::rfc3339;
 use utoipa::ToSchema;
 
-/// The gateway's latest declaration about the device. While the gateway is offline, it is out of date.
+/// The device's availability, as last declared by its gateway. It may be out of date while the gateway is offline.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Availability)]
 pub(crate) struct AvailabilityBody<'a> {
-    /// `polled`: the device answers polls. `online`: it is reachable. `offline`: it is not. Null if the gateway
-    /// declares no state.
+    /// `polled`: the device answers polls. `online`: the device is reachable. `offline`: the device is unreachable.
+    /// Null if the gateway declares no state.
     #[schema(required)]
     state: Option<&'static str>,
-    /// When the state began.
+    /// When the device entered this state.
     #[schema(format = DateTime)]
     since: String,
-    /// Why the device is offline, has no state, or is online without a connection.
+    /// Why the device is offline, has no declared state, or counts as online although it has no connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
-    /// The failed part that the device shares with others, such as a bus or a broker. Absent if the fault is the
-    /// device's own.
+    /// The shared component whose failure affects the device, such as a bus or a broker. Absent if the fault is in the
+    /// device itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<&'a str>,
-    /// The reported properties without a valid value, by JSON pointer, each with the reason.
+    /// The reported properties that have no valid value. Maps each property's JSON pointer to the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
     unknown: BTreeMap<String, &'a str>,

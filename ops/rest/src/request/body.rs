@@ -145,7 +145,8 @@ pub(crate) fn check_content_type(request: &HttpRequest, accepts: AcceptedContent
     }
 }
 
-/// Refuses a body on a route that takes none, since the client would expect it to have an effect.
+/// Refuses a request that has a body on a route that takes no body, since the client would expect the body to have an
+/// effect.
 pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), HttpProblem> {
     let mut payload = payload.into_inner();
     while let Some(Ok(chunk)) = tokio::time::timeout(BODY_TIMEOUT, payload.next()).await.ok().flatten() {
@@ -221,12 +222,12 @@ pub(crate) fn without_reserved(mut value: Value) -> Value {
     value
 }
 
-/// Checks that a body is an object with only `known` members, and returns them.
+/// Checks that a body is an object with only `known` members, and returns its members.
 pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     members_at(&Path::root(), value, known, what)
 }
 
-/// Checks that the value at `path` in a body is an object with only `known` members, and returns them.
+/// Checks that the value at `path` in a body is an object with only `known` members, and returns its members.
 pub(crate) fn members_at(path: &Path, value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     let Value::Object(members) = value else {
         return Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} must be a JSON object")));

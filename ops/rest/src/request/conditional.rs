@@ -2,8 +2,8 @@
 //!
 //! An ETag header is `"<steering>.<hash of the representation>"`. A read's `If-None-Match` compares the whole tag, so
 //! that a cache notices every change. `If-Match` compares only the steering part, which covers `tags` and `desired`, so
-//! that reports never fail a conditional write. The body's `etag` member is the steering part alone, and `If-Match`
-//! accepts either form, with or without quotes.
+//! that a device's reports never cause a conditional write to fail. The body's `etag` member is the steering part
+//! alone, and `If-Match` accepts either form, with or without quotes.
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
@@ -39,7 +39,7 @@ fn malformed(what: &str, why: &str) -> HttpProblem {
     HttpProblem::bad_request("bad-condition", detail)
 }
 
-/// The steering part of an entity tag, which may or may not end with a hash.
+/// Returns the steering part of an entity tag, by removing the trailing hash if there is one.
 fn steering_part(opaque: &str) -> &str {
     match opaque.rsplit_once('.') {
         Some((steering, hash)) if hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit()) => steering,

@@ -30,22 +30,22 @@ const JSON_BYTES_PER_BYTE: usize = 4;
 pub(crate) struct TwinBody<'a> {
     /// The twin's id.
     device_id: &'a str,
-    /// The etag of `tags` and `desired`, which `If-Match` is compared with.
+    /// The entity tag to send in `If-Match`. It covers only `tags` and `desired`.
     etag: &'a str,
-    /// Increases with every effective change to any section.
+    /// The twin's version. Increases with every write that actually changes a section.
     version: u64,
-    /// Increases each time a twin is created with this id.
+    /// Distinguishes twins that have had the same id. Increases each time a twin is created with this id.
     incarnation: u64,
     /// The site that the device belongs to.
     site: &'a str,
     connection_state: ConnectionState,
-    /// Time of the device's last activity; null if there has been none.
+    /// When the device was last heard from; null if it never was.
     #[schema(format = DateTime)]
     last_activity_time: Option<String>,
-    /// Absent if the gateway declares nothing about the device.
+    /// The device's availability. Absent if its gateway has not declared it.
     #[serde(skip_serializing_if = "Option::is_none")]
     availability: Option<AvailabilityBody<'a>>,
-    /// Written by the back office, never sent to the device.
+    /// Metadata about the device. Written by the back office, and never sent to the device.
     #[schema(value_type = Object)]
     tags: &'a Value,
     properties: Properties<'a>,
@@ -61,7 +61,8 @@ pub(crate) enum ConnectionState {
     Connected,
     /// No connected gateway serves the device, or its gateway has declared it offline.
     Disconnected,
-    /// The response came from a standby (`consistency=stale`), and only the active node knows the state.
+    /// The connection state is unknown, because the response came from a standby (`consistency=stale`). Only the active
+    /// node knows which devices are connected.
     Unknown,
 }
 
@@ -84,15 +85,15 @@ impl From<bool> for ConnectionState {
 /// The desired and reported properties, each with `$version` and `$metadata`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Properties<'a> {
-    /// Written by the back office, read by the device.
+    /// The state that the device should have. Written by the back office, and read by the device.
     #[schema(value_type = Object)]
     desired: &'a Value,
-    /// Written by the device.
+    /// The state that the device has reported.
     #[schema(value_type = Object)]
     reported: &'a Value,
 }
 
-/// The convergence of one desired property.
+/// Whether one desired property has reached the device and been applied.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Convergence)]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
@@ -105,7 +106,7 @@ pub(crate) struct ConvergenceBody {
     reason: Option<String>,
 }
 
-/// The progress of a desired property on its way to the device.
+/// The delivery state of a desired property.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
@@ -114,7 +115,7 @@ pub(crate) enum ConvergenceState {
     Pending,
     /// Delivered to the device's gateway.
     Delivered,
-    /// The device reported the value or acknowledged the version.
+    /// The device reported the same value, or acknowledged the version of `desired` that set it.
     Applied,
     /// The device rejected the value.
     Rejected,
@@ -197,8 +198,8 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
 
     let mut out = Vec::with_capacity(HEAD_BYTES + JSON_BYTES_PER_BYTE * view.size_bytes());
 
-    // Assembled by hand, because `write!` would double the time spent outside the sections. Ids contain nothing that
-    // needs escaping in JSON.
+    // The JSON is assembled by hand, because `write!` would double the time spent on the members other than the
+    // sections. Ids contain nothing that needs escaping in JSON.
     let text = |out: &mut Vec<u8>, before: &str, text: &str| {
         out.extend_from_slice(before.as_bytes());
         out.extend_from_slice(text.as_bytes());
@@ -245,7 +246,7 @@ pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> Result<HttpRes
     Ok(HttpResponse::build(status).content_type(JSON).body(render(body)?))
 }
 
-/// Responds to a read: the representation with its ETag, or 304, or 412.
+/// Responds to a read with the representation and its ETag, or with 304 or 412 as the conditional headers require.
 pub(crate) fn answer_read<T: Serialize>(
     request: &HttpRequest,
     document: &TwinDocument,
@@ -279,7 +280,7 @@ pub(crate) fn answer_write(
     Ok(answer_written(status, &document.steering_etag, render(&TwinBody::new(document, connected))?))
 }
 
-/// Answers a write with a document that is already rendered, and its etag.
+/// Responds to a write with an already rendered document, and sets its ETag header.
 pub(crate) fn answer_written(status: StatusCode, steering: &str, bytes: Vec<u8>) -> HttpResponse {
     let etag = etag(steering, &bytes);
     HttpResponse::build(status).insert_header((header::ETAG, etag)).content_type(JSON).body(bytes)

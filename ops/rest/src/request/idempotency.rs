@@ -16,7 +16,7 @@ use super::problem::HttpProblem;
 
 /// The header with the client's key for a write.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The request header that is `true` if an earlier attempt has an unknown outcome.
+/// The request header that a client sets to `true` if the outcome of its earlier attempt is unknown.
 pub(crate) const RETRY: HeaderName = HeaderName::from_static("idempotency-retry");
 /// The response header that is `true` if the write had already been applied.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 #[schema(as = Op)]
 pub(crate) struct OpBody<'a> {
     op: OpKind,
-    /// JSON pointer from the section's root.
+    /// JSON pointer to the property, relative to the section's root.
     path: String,
     /// The new value; absent for `remove`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -49,13 +49,13 @@ pub(crate) struct ProblemBody<'a> {
     title: String,
     /// The HTTP status code.
     status: u16,
-    /// The exact cause, and what to do about it.
+    /// Human-readable explanation of this error, and of how to resolve it.
     detail: &'a str,
     /// Stable, machine-readable error code.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// The document rule that was violated, if `code` is `document-rule`; the behaviour's own code, if it is
-    /// `call-refused`.
+    /// If `code` is `document-rule`, the rule that was violated. If `code` is `call-refused`, the error code that the
+    /// behaviour returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// The filter that refused the write, if `code` is `filter`.
@@ -64,7 +64,7 @@ pub(crate) struct ProblemBody<'a> {
     /// JSON pointer to the invalid value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
-    /// The limit that was exceeded.
+    /// The value of the limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
     /// How long to wait before retrying, in milliseconds. The `Retry-After` header has the same value in seconds,
@@ -76,7 +76,7 @@ pub(crate) struct ProblemBody<'a> {
     scope: Option<&'a str>,
 }
 
-/// The error for one item of a stream: [`ProblemBody`] without the fields that its `code` implies.
+/// The error for one item of a stream. Like `Problem`, but without the fields that follow from `code`.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ItemProblem<'a> {
@@ -85,7 +85,7 @@ pub(crate) struct ItemProblem<'a> {
     /// Stable, machine-readable error code.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// The exact cause, and what to do about it.
+    /// Human-readable explanation of this error, and of how to resolve it.
     detail: &'a str,
     /// The document rule that was violated, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,7 +96,7 @@ pub(crate) struct ItemProblem<'a> {
     /// JSON pointer to the invalid value in the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
-    /// The limit that was exceeded.
+    /// The value of the limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
     /// How long to wait before retrying, in milliseconds.
@@ -194,7 +194,7 @@ impl HttpProblem {
         problem
     }
 
-    /// Malformed path, query, header or body.
+    /// The 400 for a malformed path, query, header or body.
     pub(crate) fn bad_request(code: &'static str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
     }
@@ -297,7 +297,7 @@ impl HttpProblem {
     }
 }
 
-/// `twin-not-found` -> `Twin not found`.
+/// Converts an error code to a title, such as `twin-not-found` to `Twin not found`.
 fn title(code: &str) -> String {
     let mut title = code.replace('-', " ");
     if let Some(first) = title.get_mut(..1) {

@@ -15,7 +15,7 @@ impl QueryParameters {
         Self::read_repeatable(request, known, "")
     }
 
-    /// Like [`Self::read`], but one parameter may be repeated.
+    /// Like [`Self::read`], but the parameter named `repeatable` may occur more than once.
     pub(crate) fn read_repeatable(
         request: &HttpRequest,
         known: &[&str],

@@ -1,8 +1,8 @@
 //! `?consistency=stale`: reads from this node's own replica, and reports how stale it may be. This needs neither the
 //! active node nor a majority.
 //!
-//! **Invariant:** the staleness is determined before the replica is read. So the data may be newer than reported, never
-//! older.
+//! **Invariant:** the staleness is determined before the replica is read. So the data may be fresher than the reported
+//! staleness suggests, but never older.
 
 use std::time::Duration;
 

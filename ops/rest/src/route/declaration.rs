@@ -41,7 +41,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Copies a route that was declared as a template, with values for the placeholders in its path and description.
+    /// Copies a route template, substituting `words` for the placeholders in its path and description.
     pub(crate) fn variant(&self, words: &[(&'static str, &'static str)]) -> Self {
         let mut variant = Self { words: words.to_vec(), ..self.clone() };
         variant.path = variant.fill(&self.path);
@@ -70,8 +70,8 @@ impl Route {
     }
 }
 
-/// Declares the routes of a file, as its function `routes`. A route without one of the first four fields does not
-/// compile.
+/// Declares the routes of a file, by generating a function `routes` that returns them. The first four fields are
+/// required: a route that omits any of them does not compile.
 ///
 /// | field | value |
 /// |---|---|

@@ -42,7 +42,8 @@ pub(crate) enum CellOf {
     List,
     /// For streams: the cell named by the query parameter `cell`, or all cells if it is absent.
     Stream,
-    /// The cell of the query parameter `site`; if it is absent, the first cell, which queries the other cells.
+    /// The cell of the site named by the query parameter `site`. Without that parameter, the first cell, which queries
+    /// the other cells.
     SiteParameter,
     /// The cell of the twin in the path.
     Twin,
@@ -51,7 +52,7 @@ pub(crate) enum CellOf {
     Addressee,
     /// The cell of the body's `site` or, if that member is absent, the cell of the twin in the path.
     NewTwin,
-    /// The cell of the lowest id in the body's `twins`.
+    /// The cell of the twin with the lowest id in the body's `twins`.
     TwinsInBody,
     /// The cell of the site in the path.
     Site,
@@ -69,7 +70,8 @@ pub(crate) enum SiteTokens {
     Refused,
     /// The route only concerns the caller's own token, so it needs no restriction.
     OwnToken,
-    /// The handler reaches twins only through a limited [`ClusterAccess`](crate::ClusterAccess).
+    /// The handler accesses twins only through a [`ClusterAccess`](crate::ClusterAccess) that is limited to the
+    /// caller's sites.
     ClusterAccess,
     /// The query parameter `site` must be one of the caller's sites. If the parameter is absent, it defaults to the
     /// site of a single-site caller; for a caller with a group of sites, the handler filters the results.

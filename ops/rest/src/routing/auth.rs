@@ -71,10 +71,10 @@ async fn identify_when_current(rest: &RestState, token: &str) -> Result<Result<C
     }
 }
 
-/// The caller of a request that [`admit`] has authenticated.
+/// Returns the caller of a request that [`admit`] has authenticated.
 ///
 /// # Errors
-/// 401: the token has expired or been revoked since.
+/// 401: the token has expired or been revoked since that authentication.
 pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
     Caller::identify(&rest.cluster.cell, shown(request.headers())?)
         .map_err(|_| refused("the token has just expired or been revoked"))

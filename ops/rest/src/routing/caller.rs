@@ -48,7 +48,7 @@ impl Caller {
         Self::admitted(cell, cell.registry().admit(text))
     }
 
-    /// Like [`Self::identify`], but on the active node, which confirms its leadership first.
+    /// Like [`Self::identify`], but for the active node: confirms the node's leadership first.
     pub(super) async fn identify_proven(cell: &CellHandle, text: &str) -> Result<Self, Rejection> {
         if text.starts_with(SESSION_PREFIX) {
             cell.feature_context().confirm_registry().await.map_err(|refusal| Rejection::Session(refusal.into()))?;

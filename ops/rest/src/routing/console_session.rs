@@ -32,7 +32,7 @@ fn bearer_of_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&["Bearer ".as_bytes(), cookie(headers, COOKIE_NAME)?].concat()).ok()
 }
 
-/// The value of a cookie.
+/// Returns the value of the cookie `name`.
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
     cookies(headers).find_map(|cookie| cookie.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }

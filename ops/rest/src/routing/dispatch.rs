@@ -123,7 +123,7 @@ async fn answer(
     }
 
     let is_of_node = |route: &Route| matches!(route.cell, CellOf::ThisNode | CellOf::NamedNode);
-    // With several cells, each has its own active node.
+    // In a cluster with several cells, each cell has its own active node (its leader).
     let of_its_cell;
     let mut leads = rest;
     if let Some(route) = route

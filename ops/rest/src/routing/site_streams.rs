@@ -28,7 +28,7 @@ pub(super) enum StreamHolder {
 /// A holder, and the name of a kind of stream (event streams or exports).
 type StreamKey = (StreamHolder, &'static str);
 
-/// Counts the open streams of each site's tokens on this node. Only sites with an open stream have an entry.
+/// Counts the open streams of each `StreamHolder` on this node. Only holders with an open stream have an entry.
 #[derive(Clone, Default)]
 pub(crate) struct SiteStreams(Arc<Mutex<HashMap<StreamKey, usize>>>);
 

@@ -14,12 +14,13 @@ pub(crate) struct AuditArgs {
     /// Show only this node's log.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Show only entries before this entry number, from one node: the active node, or the one given by --node.
+    /// Show only entries before this entry number. Reads a single node's log: the active node's, or that of the node
+    /// given by --node.
     #[arg(long, value_name = "N")]
     pub(crate) before: Option<u64>,
 }
 
-/// Part of the audit log.
+/// A kind of audit log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKind {
     /// Changes to sites, gateways and tokens.

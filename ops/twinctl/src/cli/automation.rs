@@ -33,7 +33,7 @@ pub(crate) enum DefinitionCommand {
 pub(crate) struct TemplateArgs {
     #[command(subcommand)]
     pub(crate) command: DefinitionCommand,
-    /// Edit or delete a template with a watch, even if twins go unwatched.
+    /// Allow editing or deleting a template that has a watch, even if this leaves twins unwatched.
     #[arg(long, global = true, value_name = "WHAT", value_parser = ["coverage"])]
     pub(crate) discard: Option<String>,
 }
@@ -123,22 +123,22 @@ pub(crate) enum AlarmCommand {
         #[arg(long)]
         partial: bool,
     },
-    /// Show who would be told of each of a twin's alarms now. No alarm opens.
+    /// Show who would be notified now of each of a twin's alarms. Opens no alarm.
     Test {
         /// The twin's id.
         twin: String,
-        /// Also send the first steps a message that is marked as a test.
+        /// Also send a test message to the recipients of the notification policies' first steps.
         #[arg(long)]
         send: bool,
     },
-    /// Acknowledge an alarm, which stays open. With --note, an ended alarm gets the note.
+    /// Acknowledge an alarm, which stays open. If the alarm has already cleared, --note is still added.
     #[command(alias = "ack")]
     Acknowledge(AlarmArgs),
     /// Clear an alarm. If its rule is still active, the alarm reopens.
     Clear(AlarmArgs),
 }
 
-/// Names an alarm.
+/// The arguments that identify an alarm.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("owner").required(true))]
 pub(crate) struct AlarmArgs {
@@ -150,7 +150,7 @@ pub(crate) struct AlarmArgs {
     /// The site, for an alarm that belongs to no twin, such as an offline gateway.
     #[arg(long, group = "owner")]
     pub(crate) site: Option<String>,
-    /// The alarm's source (device, rule or system); required if several sources have an open alarm of this name.
+    /// The alarm's source; required if several sources have an open alarm of this name.
     #[arg(long, value_parser = ["device", "rule", "behaviour", "system"])]
     pub(crate) source: Option<String>,
     /// A note for the record, such as "stock moved".
@@ -185,7 +185,7 @@ pub(crate) enum ReminderCommand {
         /// Repeat at this interval, at least 10s.
         #[arg(long, value_name = "TIME", value_parser = period)]
         every: Option<u64>,
-        /// JSON, @FILE, or - for standard input.
+        /// The reminder's payload: JSON, @FILE, or - for standard input.
         #[arg(long, value_name = "JSON")]
         payload: Option<String>,
     },

@@ -57,13 +57,13 @@ pub(crate) enum AzureCommand {
 pub(crate) enum GroupCommand {
     /// Create or replace a group credential.
     ///
-    /// It admits registered devices that no gateway serves, if they have no credentials, or imported ones that come
-    /// from a group.
+    /// The credential admits registered devices that no gateway serves, provided that they have no credentials of their
+    /// own, or imported credentials that follow a group.
     Put {
         /// The credential's name.
         name: String,
-        /// The ids that it admits. One `*` stands for any text, and one `{site}` for the device's site, as in
-        /// 'fridge-{site}-*'.
+        /// A pattern for the device ids to admit, such as 'fridge-{site}-*'. It may contain one `*`, which matches any
+        /// text, and one `{site}`, which stands for the device's site.
         #[arg(long, value_name = "PATTERN")]
         ids: String,
         /// Admit only the devices of this site; can be repeated [default: all sites]

@@ -24,8 +24,8 @@ pub(crate) struct BackupArgs {
     /// `twind serve --new-ca`.
     #[arg(long)]
     pub(crate) without_keys: bool,
-    /// Afterwards, remove all but the latest N backups of this cluster and lineage, and the contents that no backup
-    /// needs.
+    /// After the backup, remove all but the latest N backups of this cluster and lineage, and the content files that no
+    /// remaining backup needs.
     #[arg(long, value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
 }

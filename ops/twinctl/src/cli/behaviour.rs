@@ -7,8 +7,7 @@ use clap::{Args, Subcommand};
 /// `twinctl behaviour ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum BehaviourCommand {
-    /// Run a script or module on a copy of a twin, and print its output; or run a file of steps without a node. Changes
-    /// nothing.
+    /// Test a script or module on a copy of a twin, or against a file of steps without a node. Changes nothing.
     Test(BehaviourTestArgs),
     /// Create or update a behaviour (user script). An option that is left out keeps its stored value.
     Put {
@@ -66,7 +65,7 @@ pub(crate) enum BehaviourCommand {
         twin: String,
         /// The call's name.
         name: String,
-        /// JSON, @FILE, or - for standard input.
+        /// The call's payload: JSON, @FILE, or - for standard input.
         payload: Option<String>,
         /// A unique key for this call, such as a UUID. Repeating the command with the same key prints the same reply.
         #[arg(long, value_name = "KEY")]
@@ -78,7 +77,7 @@ pub(crate) enum BehaviourCommand {
         twin: String,
         /// The message's name.
         name: String,
-        /// JSON, @FILE, or - for standard input.
+        /// The message's payload: JSON, @FILE, or - for standard input.
         payload: Option<String>,
         /// A unique key for this message, such as a UUID. Repeating the command with the same key sends the message
         /// only once.
@@ -95,7 +94,7 @@ pub(crate) struct BehaviourTestArgs {
     /// The twin whose tags, properties and state the code sees.
     #[arg(long, value_name = "ID", required_unless_present = "steps")]
     pub(crate) twin: Option<String>,
-    /// Run the steps of this JSON file without a node, and compare each output with its `expect`.
+    /// Run the test steps in this JSON file without a node, and compare each step's output with its `expect` value.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["twin", "cause", "state"])]
     pub(crate) steps: Option<PathBuf>,
     /// Test the code with this call: a JSON object with `name`, `payload` and `caller`.

@@ -11,8 +11,8 @@ use super::time::seconds;
 pub(crate) enum ChangeCommand {
     /// Start a bulk change: a rollout to many twins.
     ///
-    /// The change runs in the background on the node. Repeating the command with the same id and options starts it only
-    /// once; with --from, the repetition exits with 1, since its list may differ.
+    /// The change runs in the background on the node. Repeating the command with the same id and options starts the
+    /// change only once. With --from, the repeated command exits with 1, because its price list may differ.
     Start(Box<ChangeStartArgs>),
     /// List changes, newest first.
     List,
@@ -46,7 +46,7 @@ pub(crate) enum ChangeCommand {
     },
     /// Approve the next wave of a change that was started with --approve.
     ///
-    /// Unlike `resume`, this never overrides --next and --halt, which judge the current wave once more.
+    /// Unlike `resume`, this never overrides --next and --halt: the current wave is checked against both once more.
     Approve {
         /// The change's id.
         id: String,
@@ -74,11 +74,11 @@ pub(crate) struct ChangeStartArgs {
     /// Condition that selects the twins, such as `tags.sku = '4711'`.
     #[arg(long = "where", value_name = "CONDITION", required_unless_present_any = ["from", "template"])]
     pub(crate) condition: Option<String>,
-    /// Price list, as CSV or xlsx. The column `id`, or `site` and tag columns such as `tags.sku`, select the twins. The
-    /// other columns, such as `price`, are desired properties.
+    /// A price list, as CSV or xlsx. Each row selects its twins by the column `id`, or by `site` and tag columns such
+    /// as `tags.sku`. The other columns, such as `price`, are desired properties.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["condition", "desired", "tags"])]
     pub(crate) from: Option<PathBuf>,
-    /// Give the existing twins of this template its present values. Shows the differences first.
+    /// Apply this template's current values to its existing twins. Shows the differences first.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["condition", "from", "desired", "tags", "method", "prefetch"])]
     pub(crate) template: Option<String>,
     /// How to read a column of the price list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean,
@@ -139,8 +139,8 @@ pub(crate) struct ChangeStartArgs {
     /// How long to wait for a wave's devices to respond, such as 90s, 30m or 12h.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) settle: Option<u64>,
-    /// How long a wave that has passed waits before --next and --halt judge it again; 0s for no wait. [default: the
-    /// shorter of --settle and 10m for content in several waves, otherwise 0s]
+    /// How long to wait after a wave has passed before checking --next and --halt again; 0s for no wait. [default: the
+    /// shorter of --settle and 10m if content is rolled out in several waves, otherwise 0s]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) soak: Option<u64>,
     /// Pause before each wave after the first, until `twinctl change approve`.

@@ -9,7 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum ConfigCommand {
     /// Make the cluster match a folder: definitions in TOML files, and sites and boxes in CSV or xlsx files.
     ///
-    /// Validates everything, shows the differences, and asks. Safe to repeat, which also finishes an interrupted run.
+    /// Validates everything, shows the differences, and asks for confirmation. Safe to repeat; repeating also finishes
+    /// an interrupted run.
     Apply(ConfigApplyArgs),
 }
 
@@ -21,32 +22,34 @@ pub(crate) struct ConfigApplyArgs {
     /// Only validate, and show the differences.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Also delete the definitions, the boxes and the formerly listed devices that the folder lacks. Sites are never
+    /// Also delete the definitions, boxes and formerly listed devices that are not in the folder. Sites are never
     /// deleted.
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Allow the steps that discard this. Repeatable.
+    /// Allow steps that discard this kind of data. Repeatable.
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub(crate) discard: Vec<Discard>,
-    /// Give this twin the folder's values in place of those set by hand. One * stands for any text. Repeatable.
+    /// Overwrite this twin's manually set values with the folder's values. The id may contain one *, which matches any
+    /// text. Repeatable.
     #[arg(long, value_name = "TWIN")]
     pub(crate) overwrite: Vec<String>,
 }
 
-/// The data that a step may lose.
+/// A kind of data that a step of `config apply` may discard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Discard {
     /// The points of a series.
     Readings,
-    /// The twins' state of a behaviour.
+    /// The state that a behaviour has stored in its twins.
     State,
     /// The undelivered items of a sink.
     Queues,
-    /// The key of a box, which disconnects it.
+    /// The key of a box; discarding it disconnects the box.
     Keys,
-    /// The watch over a value. A cluster from an earlier release asks for this only after `twinctl coverage enable`.
+    /// The monitoring of a value, such as by an alarm rule. A cluster upgraded from an earlier release requires this
+    /// option only after `twinctl coverage enable`.
     Coverage,
-    /// The twins of removed rows, and the twins and boxes of an archived site.
+    /// The twins whose rows were removed from a table of devices, and the twins and boxes of an archived site.
     Devices,
 }
 

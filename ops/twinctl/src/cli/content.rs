@@ -37,8 +37,8 @@ pub(crate) enum ContentCommand {
 pub(crate) struct ContentPutArgs {
     /// The file, of up to 4 GiB.
     pub(crate) file: PathBuf,
-    /// The content's name. By default the file's name, with `_` for characters other than ASCII letters, digits and
-    /// `.-+`.
+    /// The content's name. Defaults to the file's name, with `_` in place of any character other than ASCII letters,
+    /// digits and `.-+`.
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// A minisign signature file to store with the content. Signed content is never garbage-collected.

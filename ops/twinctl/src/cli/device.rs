@@ -23,14 +23,14 @@ pub(crate) enum DeviceVerb {
     ///
     /// For a device that is already registered, prints its current connection string.
     Put(DeviceArgs),
-    /// Give devices that `twind restore --hold` has held all desired properties of their twins. Send the current prices
-    /// first.
+    /// Release devices held by `twind restore --hold`, so that they get their twins' full desired properties. Send the
+    /// current prices first.
     Release {
         /// The devices' ids.
         #[arg(required_unless_present = "all")]
         ids: Vec<String>,
-        /// Release all devices that are held now. One whose gateway has not connected since the restore may be held
-        /// later.
+        /// Release all devices that are currently held. A device whose gateway has not connected since the restore may
+        /// still become held later.
         #[arg(long, conflicts_with = "ids")]
         all: bool,
     },
@@ -48,12 +48,12 @@ pub(crate) enum DeviceSwapCommand {
         old: String,
         /// The id of the device that takes its place.
         new: String,
-        /// Assume the same model if a twin has no tags.model: also copy that tag and properties that reference files,
-        /// such as firmware.
+        /// Treat both devices as the same model even if one twin has no tags.model, so that this tag and the properties
+        /// that reference files, such as firmware, are copied too.
         #[arg(long)]
         same_model: bool,
-        /// Proceed even if an unfinished bulk change has yet to reach the old device, or the new one has desired
-        /// properties.
+        /// Proceed even if an unfinished bulk change has yet to reach the old device, or the new device already has
+        /// desired properties.
         #[arg(long)]
         force: bool,
     },
@@ -64,13 +64,13 @@ pub(crate) enum DeviceSwapCommand {
         /// The new site.
         #[arg(long)]
         site: String,
-        /// The device's id in the new site, if ids name their site.
+        /// Give the device this id in the new site. Use this if your device ids contain the site.
         #[arg(long = "as", value_name = "ID")]
         new_id: Option<String>,
         /// The desired properties in the new site: JSON, @FILE, or - for standard input.
         #[arg(long, value_name = "JSON")]
         desired: Option<String>,
-        /// Keep the desired properties of the old site, including its prices.
+        /// Keep the desired properties that the device had in the old site, including prices.
         #[arg(long, conflicts_with = "desired")]
         keep_desired: bool,
     },

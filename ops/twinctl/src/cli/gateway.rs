@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use super::time::seconds;
 
-/// A gateway's own certificate in place of a secret.
+/// Options for authenticating a gateway with its own certificate instead of a secret.
 #[derive(Args, Debug)]
 pub(crate) struct GatewayCertificate {
     /// Register this certificate (PEM) instead of generating a secret. The node stores the SHA-256 of its public key.

@@ -39,22 +39,22 @@ pub(crate) enum MuteCommand {
         #[arg(long)]
         site: Option<String>,
     },
-    /// Notify nobody of the alarms of a twin or a whole site for a time. Alarms are still recorded.
+    /// Suppress the alarm notifications of a twin or a whole site for a time. Alarms are still recorded.
     Put {
         #[command(flatten)]
         owner: MuteOwner,
-        /// How long, such as 30m, 2h or 7d.
+        /// How long the mute lasts, such as 30m, 2h or 7d.
         #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
         seconds: u64,
-        /// Why. The site's report shows it.
+        /// The reason for the mute, shown in the site's report.
         #[arg(long)]
         reason: String,
     },
-    /// End a mute. Alarms that are still open are then notified.
+    /// End a mute. Notifications are then sent for alarms that are still open.
     Delete(MuteOwner),
 }
 
-/// Names a twin or a site.
+/// The twin or site that a mute applies to.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("owner").required(true))]
 pub(crate) struct MuteOwner {

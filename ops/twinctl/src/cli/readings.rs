@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessagesCommand {
-    /// List the latest messages that were posted to a template and not taken.
+    /// List the latest messages that were posted to a template but not accepted.
     Template {
         /// The template's name.
         name: String,
     },
-    /// Show which template reads a twin's messages, and how many it could not read.
+    /// Show which template maps a twin's messages, and how many messages it could not read.
     Twin {
         /// The twin's id.
         id: String,
@@ -21,7 +21,7 @@ pub(crate) enum MessagesCommand {
 pub(crate) struct CoverageArgs {
     #[command(subcommand)]
     pub(crate) command: Option<CoverageCommand>,
-    /// Only this site.
+    /// Show only this site.
     #[arg(long)]
     pub(crate) site: Option<String>,
     /// Also list the twins that are watched.
@@ -31,7 +31,7 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoverageCommand {
-    /// After an upgrade: show what would change, and turn coverage and limits on. They stay on, and nodes of earlier
+    /// Enable coverage and limits after an upgrade, showing the effects first. This is permanent, and nodes of earlier
     /// releases cannot join afterwards.
     Enable {
         /// Only show what would change.

@@ -25,8 +25,8 @@ pub(crate) enum SiteCommand {
         /// Display name, such as "Kassel Harbour"; "" removes it.
         #[arg(long)]
         title: Option<String>,
-        /// A tag such as region=north, which conditions read as site.tags.region. Repeat it for each tag: together they
-        /// replace all tags, and "" removes them. The value is a string.
+        /// A site tag with a string value, such as region=north, which conditions read as site.tags.region. Repeat the
+        /// option for each tag. The given tags replace all existing tags; "" removes all tags.
         #[arg(long = "tag", value_name = "NAME=VALUE")]
         tags: Vec<String>,
         /// The IANA time zone, such as Europe/Berlin, for schedules, e-mails and reports; "" removes it.
@@ -96,7 +96,7 @@ pub(crate) enum SiteCommand {
         #[arg(long, value_name = "FILE")]
         remove: Option<String>,
     },
-    /// Delete a site, and its record of readings and alarms. Save that first with `site report`.
+    /// Delete a site with its record of readings and alarms. Save the record first with `site report`.
     Delete {
         /// The site's id.
         id: String,
@@ -106,7 +106,7 @@ pub(crate) enum SiteCommand {
     },
 }
 
-/// A site's rate limit in bytes a second; `None`: no limit.
+/// A site's download rate limit in bytes per second; `None` means `auto`, with no fixed limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ContentRate(pub(crate) Option<u64>);
 
@@ -157,7 +157,7 @@ pub(crate) struct SiteMoveArgs {
 pub(crate) enum EnrolmentMode {
     /// Any device; it is registered when it first connects through a gateway.
     Open,
-    /// Only devices that were registered with `twin put`.
+    /// Only devices that were registered, for example with `twin put`, or that a template admits.
     Registered,
     /// Registered devices, and those on the site's list (see `site devices`).
     List,
@@ -186,12 +186,12 @@ pub(crate) enum UplinkMode {
 pub(crate) struct ReportArgs {
     /// The site's id.
     pub(crate) id: String,
-    /// The name of a series with `keep`.
+    /// The name of a series that has `keep` or `decimals`.
     pub(crate) series: String,
-    /// The first local day, such as 2026-10-01. By default the report has 90 days.
+    /// The first day of the report in the site's local time, such as 2026-10-01. By default the report covers 90 days.
     #[arg(long, value_name = "DATE")]
     pub(crate) from: Option<String>,
-    /// The last local day, by default today. That day is included.
+    /// The last day of the report (inclusive) in the site's local time; by default today.
     #[arg(long, value_name = "DATE")]
     pub(crate) to: Option<String>,
     /// Show a time without readings as a gap only if it is longer than this; by default 30m.
@@ -202,7 +202,8 @@ pub(crate) struct ReportArgs {
 /// When a site opens, and when it is closed.
 #[derive(Args, Debug)]
 pub(crate) struct CalendarArgs {
-    /// The local day on which the site opens, such as 2027-03-01. Until then its alarms notify nobody; "" removes it.
+    /// The local day on which the site opens, such as 2027-03-01; "" removes the date. Until that day, the site's
+    /// alarms notify nobody.
     #[arg(long, value_name = "DAY")]
     pub(crate) opens: Option<String>,
     /// The local days of a closure, such as 2027-08-02..2027-08-15; "" ends it. Without --off, all devices are still

@@ -45,7 +45,7 @@ pub(crate) enum TokenCommand {
     },
 }
 
-/// The permissions of a token. Each scope but `edit` includes those before it.
+/// The permissions of a token. `steer` includes `read`, and `operate` includes `steer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TokenScope {
     /// Read twins and sites.

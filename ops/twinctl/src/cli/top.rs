@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// Set up sites, boxes and definitions from a folder.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Manage templates, which give new twins their values, describe them, and admit devices.
+    /// Manage templates, which initialise new twins, describe their properties, and admit devices.
     Template(TemplateArgs),
     /// Manage rules, which set desired properties and open alarms while a condition holds.
     #[command(subcommand)]
@@ -96,21 +96,21 @@ pub(crate) enum Command {
     /// Manage validation filters, which refuse writes of invalid tags and desired properties.
     #[command(subcommand)]
     Filter(DefinitionCommand),
-    /// Manage time series, which record the recent values of a numeric reported property.
+    /// Manage time series, which record a numeric reported property over time.
     #[command(subcommand)]
     Series(SeriesCommand),
     /// Manage sinks, which deliver alarms, events and readings to other systems.
     #[command(subcommand)]
     Sink(SinkCommand),
-    /// Manage notification policies, which say who is told of alarms, and who next.
+    /// Manage notification policies, which say who is notified of alarms and how to escalate.
     #[command(subcommand)]
     Policy(DefinitionCommand),
-    /// Show the devices' messages that a template or a twin could not take.
+    /// Show the device messages that a template or a twin could not accept.
     #[command(subcommand)]
     Messages(MessagesCommand),
-    /// List the twins that would not alarm right now, with the reasons, or enable coverage.
+    /// List the twins that would fail to raise an alarm right now, and why; or enable coverage.
     Coverage(CoverageArgs),
-    /// Hold back the notifications of a twin or a site.
+    /// Temporarily suppress the alarm notifications of a twin or a site.
     #[command(subcommand)]
     Mute(MuteCommand),
     /// Register MQTT devices, and replace or move devices.
@@ -197,19 +197,21 @@ pub(crate) enum Command {
 /// `twinctl cluster ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Let the cluster add cells and move sites for load. After `on`, earlier releases cannot open any node's data
-    /// files.
+    /// Let the cluster add cells and move sites to balance the load. After `on`, earlier releases cannot open any
+    /// node's data files.
     Balance {
-        /// Omit this to show what the controller is doing.
+        /// Turn balancing on or off. Omit this to show the balancing status.
         #[arg(value_parser = ["on", "off"])]
         switch: Option<String>,
     },
-    /// Check that a rolling update keeps every majority, and remove the nodes that will go.
+    /// Check that every cell keeps its majority during a rolling update, and remove the nodes given by --remove.
     Prepare {
-        /// The nodes that will be restarted, in this order, each once the one before is ready.
+        /// The nodes that will be restarted, in restart order. The check assumes that each node restarts only after the
+        /// previous node is ready.
         #[arg(long, value_name = "NODES", value_delimiter = ',')]
         restart: Vec<String>,
-        /// Nodes to remove for good, each once the others can spare it. Names that are no members are skipped.
+        /// Nodes to remove permanently. Each is removed as soon as the remaining nodes no longer need it. Names that
+        /// are not cluster members are skipped.
         #[arg(long, value_name = "NODES", value_delimiter = ',')]
         remove: Vec<String>,
     },
@@ -314,7 +316,8 @@ pub(crate) enum NodeCommand {
     Delete {
         /// The node's name.
         name: String,
-        /// Allow leaving only two nodes. Only one of them votes, and writes stop if it fails.
+        /// Allow the removal even if only two nodes remain. Only one of the two then votes, and writes stop if that
+        /// node fails.
         #[arg(long)]
         leave_two: bool,
     },

@@ -100,7 +100,7 @@ pub(crate) enum TwinCommand {
         id: String,
         /// The method's name.
         method: String,
-        /// JSON, @FILE, or - for standard input.
+        /// The method's payload: JSON, @FILE, or - for standard input.
         #[arg(default_value = "null", allow_negative_numbers = true)]
         payload: String,
         /// How long to wait for the device, in seconds.

@@ -44,8 +44,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
             let plan = Arc::new(OnceLock::new());
             let mut upload = ObjectUpload::new(location.open()?, Arc::clone(&plan))?;
             let (url, body) = client.open_stream(request, MEDIA_TYPE)?;
-            // The manifest is at the start of the stream, so the name and estimated size are known long before the
-            // upload's first part is full.
+            // The manifest is at the start of the stream, so the object's name and estimated size are known long before
+            // the first part of the upload is full.
             let named = |manifest: &BackupManifest| {
                 drop(plan.set(ObjectUploadPlan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));
             };
@@ -180,7 +180,7 @@ fn receive(
     let checked = check_frames(&mut tee, named, &bar);
     bar.finish_and_clear();
     match (tee.unwritten.take(), checked) {
-        // A write error also aborts the read, so it takes precedence.
+        // A write error also makes the read fail, so report the write error first.
         (Some(failure), _) => Err(BackupReceiveError::Unwritten(failure)),
         (None, Ok((manifest, rows))) => Ok(CompletedBackup { manifest, rows, bytes: tee.bytes }),
         (None, Err(error)) => Err(error.into()),

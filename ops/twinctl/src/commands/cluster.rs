@@ -87,7 +87,7 @@ fn is_offline(node: &Node) -> bool {
 }
 
 /// Checks the restart order. A node that is needed for a majority may restart only after every offline node has been
-/// restarted or removed. The update may bring an offline node back.
+/// restarted or removed. Restarting an offline node counts because the update may bring it back online.
 fn check_restarts(nodes: &[Node], restart: &[String], remove: &[String]) -> Result<(), CommandError> {
     let is_needed =
         |name: &String| nodes.iter().any(|node| node.name == *name && node.needed == Some(true) && !is_offline(node));

@@ -132,7 +132,7 @@ pub(super) fn path_of(id: ContentId, suffix: &str) -> ApiPath {
     ApiPath::new(&format!("content/{id}{suffix}"))
 }
 
-/// A bar that is shown only on a terminal, and is cleared when it is dropped.
+/// Creates a progress bar that is shown only on a terminal, and is cleared on drop.
 pub(super) fn progress_bar(doing: &str, total_bytes: u64) -> ProgressBar {
     let template = format!("{doing} {{bar:32}} {{bytes}}/{{total_bytes}} ({{bytes_per_sec}}, {{eta}} left)");
     let style = ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar());

@@ -1,5 +1,5 @@
-//! Stores content files in the `content` folder beside a backup. All backups of a target share them, so each is copied
-//! once.
+//! Stores content files in the `content` folder beside a backup. All backups at one target share these files, so each
+//! file is copied once.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -94,8 +94,8 @@ pub(super) fn fetch(
         return Ok(());
     }
     let folder = backup.sibling(FOLDER);
-    // A failed listing is only a warning, so that an access key without list permission can still fetch a backup
-    // without contents.
+    // A failed listing is only a warning, so that an access key without list permission can still fetch the backup
+    // itself, without its content files.
     let names = folder.list().unwrap_or_else(|failure| {
         eprintln!("twinctl: warning: can't list the backup's content files, so none were downloaded: {failure}");
         BTreeSet::new()

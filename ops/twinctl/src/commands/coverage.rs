@@ -33,7 +33,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageAr
         let response = client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?;
         return if output.json { output.document(&response.body) } else { show_state(&response.read()?) };
     }
-    // A site's token may not read whether coverage is enabled, so errors are ignored.
+    // Ignore errors: a site token lacks permission to read whether coverage is enabled.
     if !output.json
         && let Ok(response) = client.get(ApiPath::new("coverage"))
     {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::CommandError;
 
-/// An empty file with mode 0600. It is created before the credentials, which are returned only once and would be lost
-/// if they could not be stored. It is removed on drop unless [`Self::keep`] succeeds.
+/// An empty file with mode 0600. It is created before the credentials are requested, because they are returned only
+/// once and would be lost if they could not be stored. The file is removed on drop unless [`Self::keep`] succeeds.
 #[derive(Debug)]
 pub(crate) struct CredentialsFile {
     file: File,

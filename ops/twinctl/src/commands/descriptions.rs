@@ -5,14 +5,14 @@ use twin_client::{Alarm, ApiPath};
 
 use crate::client::Client;
 
-/// Reads the descriptions of a twin's properties, by name. Null if the request fails, since a table is useful without
-/// them.
+/// Fetches the descriptions of a twin's properties, keyed by property name. Returns null if the request fails, since a
+/// table is still useful without them.
 pub(super) fn of_twin(client: &Client, id: &str) -> Value {
     let read = || client.get(ApiPath::new("twins").segment(id)?.segment("description")?)?.read::<Value>();
     read().map(|description| description["properties"].clone()).unwrap_or_default()
 }
 
-/// Appends the unit of a property's description to a value, if there is one.
+/// Formats a value, followed by its unit if the property's description has a unit.
 pub(super) fn with_unit(value: impl std::fmt::Display, description: &Value) -> String {
     description["unit"].as_str().map_or_else(|| value.to_string(), |unit| format!("{value} {unit}"))
 }
@@ -33,7 +33,7 @@ pub(super) fn of_alarm(client: &Client, alarm: &Alarm) -> Option<String> {
     Some(title.into_iter().chain(details).collect::<Vec<_>>().join(": "))
 }
 
-/// An alarm's details with titles and units, or as JSON if no template describes any of them.
+/// Formats an alarm's details with titles and units, or as JSON if no template describes any of these properties.
 pub(super) fn details(details: &Value, properties: &Value) -> Option<String> {
     let Some(values) = details.as_object().filter(|values| values.keys().any(|name| properties[name].is_object()))
     else {

@@ -49,8 +49,8 @@ fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Res
         .into_iter()
         .flat_map(|(member, ids)| ids.chunks(DEVICES_SENT_MAX).map(move |part| json!({ member: part }).to_string()));
     let send_lines = |lines| client.ask(post().body("application/x-ndjson", lines).wait_longer(DEVICES_PATIENCE));
-    // Send an empty change first: if the node refuses a long body before reading it, that looks like a broken
-    // connection.
+    // Send an empty change first to detect a refusal: if the node refuses a long body before reading it, the client
+    // sees only a broken connection.
     match send_lines("{}\n".to_owned()) {
         Ok(_) => send_lines(parts.map(|part| part + "\n").collect())?.read(),
         // A node of an earlier release does not accept NDJSON, so each part is a separate request.

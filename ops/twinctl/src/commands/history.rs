@@ -52,7 +52,7 @@ fn properties(at: &str, patch: &Value, before: &Value, lines: &mut Vec<[String; 
     }
 }
 
-/// Names an author in a few words, such as `change prices, token ci`.
+/// Formats the author of a write in a few words, such as `change prices, token ci`.
 fn author(by: &Author) -> String {
     let parts = [
         ("rule", by.rule.as_deref()),

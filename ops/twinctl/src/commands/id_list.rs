@@ -48,8 +48,8 @@ fn find_ids(bytes: &[u8]) -> Result<Option<(Table, Option<usize>)>, ListProblem>
         return Ok(Some((table, column)));
     }
 
-    // Title lines are recognised by their spaces, which ids never contain. If the file has only one line, that line is
-    // an id unless it is an id header such as `id`.
+    // Skip title lines above the table. They are recognised by their spaces, which ids never contain. If the file has
+    // only one line, that line is an id unless it is an id header such as `id`.
     let is_first = |cell: &str| !cell.is_empty() && !cell.starts_with("# ") && !cell.starts_with("```");
     let below_titles =
         |cells: &[&str]| is_first(cells[0]) && (is_name(cells[0]) || !cells[0].contains(char::is_whitespace));

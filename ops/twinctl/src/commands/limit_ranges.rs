@@ -67,7 +67,7 @@ pub(super) fn check_patch(
     ask(output, tags.and_then(|tags| twin_warnings(client, id, id, Some(tags))))
 }
 
-/// Checks the tags that `device replace` copies.
+/// Checks the limits in the tags that `device replace` copies.
 pub(super) fn check_replacement(
     client: &Client,
     output: ResultPrinter,

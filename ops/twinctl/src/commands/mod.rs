@@ -136,7 +136,7 @@ fn dispatch(client: Client, output: ResultPrinter, cli: Cli) -> Result<(), Comma
         Command::Content(command) => content::run(&client, output, command),
         Command::Backup(command) => backup::run(&client, output, &command),
         Command::Doctor => doctor::run(&client, &cli.connection, output),
-        // Carried out above.
+        // These commands were handled above, before the client was created.
         Command::BackupFetch(_) | Command::Completions { .. } | Command::Manual { .. } => Ok(()),
     }
 }

@@ -314,7 +314,8 @@ fn cells_of_nodes(client: &Client, listed: &ClusterListing) -> Option<String> {
     (cells.len() > 1).then(|| format!("\n{}", table.render()))
 }
 
-/// Removes an earlier join token at this path. Any other file is kept, and creating the token file then fails.
+/// Removes an old join token file at this path. Any other kind of file is kept, and creating the new token file then
+/// fails.
 fn remove_join_token(path: &Path) {
     if read_small_text(path, JOIN_TOKEN_BYTES_MAX).is_ok_and(|text| text.starts_with(JOIN_TOKEN_PREFIX)) {
         // If the removal fails, creating the token file fails later, as for any other existing file.
@@ -327,7 +328,7 @@ fn leaves_two(nodes: &[Node], name: &str) -> bool {
     nodes.len() == 3 && nodes.iter().any(|node| node.name == name)
 }
 
-/// Describes what would stop while the node restarts, if anything.
+/// Describes the outage that restarting the node would cause, if any.
 fn broken_by_restart(nodes: &[Node], losses_survived: usize, name: &str) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
         return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node list`")));

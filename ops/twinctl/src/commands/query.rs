@@ -132,7 +132,7 @@ pub(crate) fn run(
 
 fn csv_row(cells: impl Iterator<Item = String>) -> String {
     let line = cells.collect::<Vec<_>>().join(",");
-    // An empty line would not be read as a row.
+    // Write an empty row as `""`, since a CSV reader would skip a blank line.
     format!("{}\n", if line.is_empty() { "\"\"" } else { &line })
 }
 

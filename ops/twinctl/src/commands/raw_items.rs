@@ -8,7 +8,7 @@ use crate::client::SuccessResponse;
 use crate::failure::CommandError;
 use crate::output;
 
-/// Reads the array that is the response's `member`.
+/// Reads the items of the array in the response's field `member`.
 pub(super) fn read<'a>(response: &'a SuccessResponse, member: &str) -> Result<Vec<&'a RawValue>, CommandError> {
     let invalid = |error: serde_json::Error| response.not_understood(error.to_string());
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(&response.body).map_err(invalid)?;
@@ -16,7 +16,7 @@ pub(super) fn read<'a>(response: &'a SuccessResponse, member: &str) -> Result<Ve
     serde_json::from_str(items.get()).map_err(invalid)
 }
 
-/// Prints a line for each item of the array that is the response's `member`.
+/// Prints one line per item of the array in the response's field `member`.
 pub(super) fn print(response: &SuccessResponse, member: &str) -> Result<(), CommandError> {
     read(response, member)?.iter().try_for_each(|item| output::line(item.get()))
 }

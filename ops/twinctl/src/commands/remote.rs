@@ -32,7 +32,7 @@ fn post(client: &Client, path: ApiPath, body: &Value) -> Result<SuccessResponse,
     client.ask(Request::new(Method::POST, path).json(body).wait_longer(BOX_CALL_TIMEOUT))
 }
 
-/// Prints the last `wanted` lines of the agent's log. They arrive in pages, the newest first.
+/// Prints the last `wanted` lines of the agent's log. The lines are fetched in pages, newest page first.
 pub(super) fn logs(
     client: &Client,
     output: ResultPrinter,

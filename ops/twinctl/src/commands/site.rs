@@ -56,8 +56,8 @@ fn uplink_in_words(site: &Site) -> String {
     }
 }
 
-/// Describes the uplink after it was set. Unlike `uplink_in_words`, also covers the mode in which each gateway has its
-/// own uplink.
+/// Describes the site's uplink setting, to confirm an update. Unlike `uplink_in_words`, also covers the mode in which
+/// each gateway has its own uplink.
 fn uplink_as_set(site: &Site) -> String {
     let Some(uplink) = site.uplink.as_ref().filter(|uplink| uplink.mode == "each") else {
         return uplink_in_words(site);

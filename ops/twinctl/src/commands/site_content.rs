@@ -1,4 +1,4 @@
-//! `twinctl site content`, and the content rate of `twinctl site put`.
+//! `twinctl site content`, and the content rate option of `twinctl site put`.
 
 use serde_json::json;
 use twin_api::content::SiteContent;

@@ -1,4 +1,4 @@
-//! `twinctl site edits`, and the edit policy of `twinctl site put`.
+//! `twinctl site edits`, and the edit policy options of `twinctl site put`.
 
 use serde_json::{Map, Value};
 use twin_api::automation::{EditPolicy, PropertyEdit, SiteEdits};

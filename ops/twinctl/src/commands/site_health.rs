@@ -11,7 +11,7 @@ use crate::table::printable;
 #[derive(Deserialize)]
 pub(super) struct SiteHealth {
     pub(super) id: String,
-    /// Null while the twins are being counted.
+    /// The site's twin counts. Null while the node is still counting.
     twins: Option<serde::de::IgnoredAny>,
     pub(super) problems: Vec<SiteProblem>,
 }
@@ -34,7 +34,7 @@ impl SiteHealth {
         self.twins.is_some()
     }
 
-    /// The kinds of the problems, for a table.
+    /// Lists the kinds of the site's problems, for a table cell.
     pub(super) fn in_brief(&self) -> String {
         let mut kinds: Vec<&str> = self.problems.iter().map(|problem| problem.kind.as_str()).collect();
         kinds.dedup();
@@ -45,7 +45,7 @@ impl SiteHealth {
         }
     }
 
-    /// A line for each problem.
+    /// Formats the site's problems, one per line.
     pub(super) fn in_lines(&self) -> String {
         let mut lines: Vec<String> =
             self.problems.iter().map(|problem| format!("problem: {}\n", printable(&problem.message))).collect();

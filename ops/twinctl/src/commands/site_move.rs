@@ -15,7 +15,7 @@ use crate::limits::{MOVE_POLL_PAUSE, PAGE_SITES};
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-/// Describes a site's cell, its leader, and the reason for the placement.
+/// Describes a site's cell, the cell's leader, and the reason for the placement.
 pub(super) fn describe_place(place: &Place) -> String {
     let node = place.node.as_deref().map_or_else(|| "no node".to_owned(), printable);
     let moving = place.moving.as_deref().map_or_else(String::new, |cell| format!(", moving to {}", printable(cell)));
@@ -26,14 +26,14 @@ pub(super) fn describe_place(place: &Place) -> String {
 /// The name of the first cell, which every cluster has.
 const FIRST: &str = "first";
 
-/// The site of twins that are created without one. It cannot be moved.
+/// The site of twins that are created without a site. This site cannot be moved.
 const DEFAULT_SITE: &str = "default";
 
 /// The options of a move, besides its target cell.
 #[derive(Clone, Copy)]
 struct SiteMoveOptions<'a> {
     reason: Option<&'a str>,
-    /// Leaves the site to automatic placement in the nearest cell.
+    /// Unpins the site, so that automatic placement moves it to the nearest cell.
     auto: bool,
 }
 
@@ -59,7 +59,7 @@ fn move_site(
     wish: SiteMoveOptions<'_>,
 ) -> Result<(), CommandError> {
     let path = ApiPath::new("sites").segment(id)?;
-    // Read the site first, since a PUT would create a missing one.
+    // Read the site first, since a PUT would create the site if it did not exist.
     let before: Site = client.get(path.clone())?.read()?;
     let Some(before) = before.place else {
         return Err(CommandError::Usage(format!("cannot move site {}: the cluster has only one cell", printable(id))));
@@ -110,7 +110,7 @@ fn moved(client: &Client, path: &ApiPath) -> Result<SuccessResponse, CommandErro
                     return Ok(answer);
                 }
             }
-            // The site is between two cells, or the node has not learnt of the move yet.
+            // The site is in transit between two cells, or the node has not learnt of the move yet.
             Err(CommandError::Refused(problem)) if problem.is_transient() => {}
             Err(failure) => return Err(failure),
         }

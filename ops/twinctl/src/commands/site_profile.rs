@@ -34,8 +34,8 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>, calendar: Calenda
     Ok(body)
 }
 
-/// Previews how a body's time zone affects reports, and how its tags affect coverage. A new site has no twins, so the
-/// audit is skipped and scripts that create many sites are not delayed.
+/// Previews how the time zone in `body` affects reports, and how the tags in `body` affect coverage. A new site has no
+/// twins, so its coverage audit is skipped, which keeps scripts that create many sites fast.
 pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &Value) -> Result<(), CommandError> {
     if let Some(zone) = body["timeZone"].as_str()
         && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))
@@ -44,7 +44,7 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
     }
 
     if body["calendar"]["closed"].is_string() {
-        // Check that the site exists: a mistyped id would create a new site, and leave the real one open.
+        // Check that the site exists: a mistyped id would create a new site, and the intended site would not be closed.
         client.get(ApiPath::new("sites").segment(id)?)?;
     }
 

@@ -17,7 +17,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, args: &ReportArgs) -> 
     if output.json { output.document(&report) } else { output::csv(&report) }
 }
 
-/// Warns that deleting a site deletes its record, and asks for confirmation at a terminal.
+/// Warns that deleting a site also deletes the record behind its reports, and asks for confirmation at a terminal.
 pub(super) fn warn_of_deletion(client: &Client, output: ResultPrinter, site: &str) -> Result<(), CommandError> {
     let reports: serde_json::Value = match client.get(ApiPath::new("sites").segment(site)?.segment("reports")?) {
         // The site is missing or is being deleted, or the node has no reports.

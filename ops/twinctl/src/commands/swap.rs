@@ -11,7 +11,7 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-/// Replaces or moves a device. The request is retried, since repeating it completes an interrupted swap.
+/// Replaces or moves a device. The request is safe to retry: repeating it completes an interrupted replacement or move.
 pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCommand) -> Result<(), CommandError> {
     let post = |id: &str, action: &str, body: String| -> Result<SuccessResponse, CommandError> {
         let path = ApiPath::new("twins").segment(id)?.segment(action)?;
@@ -81,8 +81,8 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
     }
 }
 
-/// Returns the series whose points are deleted with the twin. Empty if they cannot be read, as when a finished
-/// replacement is retried.
+/// Returns the series whose points are deleted with the twin. Returns an empty list if the series cannot be read, as
+/// when a finished replacement is retried.
 fn series_without_keep(client: &Client, twin: &str) -> Vec<String> {
     let read = || client.get(ApiPath::new("twins").segment(twin)?.segment("series")?)?.read::<Value>();
     let series = read().unwrap_or_default();

@@ -20,7 +20,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             let scope = scope.unwrap_or(TokenScope::Steer).as_str();
             let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
             let mut shown = json!({ "name": name, "scope": scope, "file": out.display().to_string() });
-            // Set only if given: nodes of earlier releases refuse the member.
+            // Send the member only if the option is given, since nodes of earlier releases refuse it.
             if let Some(site) = site.as_deref() {
                 (body["site"], shown["site"]) = (site.into(), site.into());
             }

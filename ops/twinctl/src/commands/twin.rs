@@ -173,7 +173,7 @@ fn changed(
         return if answer.body.is_empty() { Ok(()) } else { output.document(&answer.body) };
     }
     let place = target.at.as_deref().map(|at| format!(" {}", at.trim_start_matches('/'))).unwrap_or_default();
-    // The response for a path contains only that part of the document.
+    // After a write to a path, the response contains only that part of the document, without a version or etag.
     let now = serde_json::from_str::<UpdatedTwinVersion>(&answer.body)
         .map_or_else(|_| String::new(), |now| format!(", version {}, etag {}", now.version, printable(&now.etag)));
     let wait = answer.wait.as_deref().map(|wait| format!(", {}", printable(wait))).unwrap_or_default();

@@ -9,8 +9,8 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-/// Prints a line per event until `count` events are printed, or forever. Stops on a refusal or a failed first
-/// connection, and reconnects after a later connection is lost.
+/// Prints a line per event, until `count` events are printed or, without a count, forever. Stops if the node refuses
+/// the request or the first connection attempt fails. Reconnects if an established connection is lost.
 pub(crate) fn run(
     client: &Client,
     output: ResultPrinter,
@@ -28,7 +28,7 @@ pub(crate) fn run(
                 output::line(&render(output, &event))?;
                 left -= 1;
             }
-            // Only events sent by the node are printed.
+            // Skip a gap that the client itself detected: only events sent by the node are printed.
             Notice::Gap(_) => {}
             Notice::Reconnecting { problem: Some(problem), .. } if !problem.is_transient() => {
                 return Err(CommandError::Refused(problem));

@@ -70,8 +70,8 @@ impl HttpService for StoreHttpConnector {
             }
             let mut answer = send(&agent, parts.clone(), &body)?;
             if is_conditional && answer.status() == StatusCode::NOT_IMPLEMENTED {
-                // Some object stores lack conditional writes. There, only the node id and timestamp in the name prevent
-                // overwriting a backup.
+                // Some object stores lack conditional writes, so retry without the precondition. Only the node id and
+                // timestamp in the name then prevent overwriting a backup.
                 parts.headers.remove(header::IF_NONE_MATCH);
                 answer = send(&agent, parts, &body)?;
             }

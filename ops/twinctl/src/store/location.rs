@@ -117,7 +117,8 @@ impl ObjectStoreLocation {
     }
 }
 
-/// AWS's own tools use the metadata service unless this variable is true. Here it must be set to false to opt in.
+/// The variable that controls the fallback to the instance metadata service. AWS's own tools fall back unless the
+/// variable is true; `twinctl` does so only if the variable is false.
 const METADATA_DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
 
 /// Returns true if credentials, or a source of credentials, are configured.
@@ -140,7 +141,7 @@ fn has_credentials(builder: &AmazonS3Builder) -> bool {
         || builder.get_config_value(&SkipSignature).is_some_and(|skips| skips == "true")
 }
 
-/// Returns true if the endpoint uses plain HTTP. Fails if it does so on a host other than loopback, since a backup may
+/// Returns true if the endpoint uses plain HTTP. Fails for plain HTTP to a host other than loopback, since a backup may
 /// contain the CA's key.
 fn is_plain_endpoint(endpoint: &str) -> Result<bool, CommandError> {
     // The error does not repeat the URL, which may contain a password.

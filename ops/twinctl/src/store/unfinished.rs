@@ -25,7 +25,7 @@ struct MultipartUploadState {
 
 impl UploadAbortGuard {
     /// Installs handlers for termination signals. The first signal aborts the upload and exits, and a second exits at
-    /// once. An object that is already complete is reported as usual.
+    /// once. If the object is already complete, the first signal is ignored and the command finishes as usual.
     pub(super) fn new(runtime: &Runtime) -> io::Result<Self> {
         let this = Self(Arc::default());
         let watched = this.clone();

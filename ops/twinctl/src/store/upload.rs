@@ -44,7 +44,7 @@ impl ObjectUpload {
         Ok(Self { store, plan, filled: Vec::new(), parts: 0, unfinished, under_way: VecDeque::new() })
     }
 
-    /// The location that is uploaded to.
+    /// Returns the upload's destination: the object once its name is known, and until then its folder.
     pub(crate) fn at(&self) -> ObjectStoreLocation {
         self.plan.get().map_or_else(|| self.store.at.clone(), |plan| self.store.at.child(&plan.name))
     }
@@ -136,7 +136,7 @@ impl ObjectUpload {
     }
 }
 
-/// Objects are created with `If-None-Match: *`, so a failed precondition means that the name exists.
+/// Converts a failed precondition into `AlreadyExists`, since objects are created with `If-None-Match: *`.
 fn never_replaced(error: object_store::Error) -> object_store::Error {
     match error {
         object_store::Error::Precondition { path, source } => object_store::Error::AlreadyExists { path, source },
@@ -150,7 +150,7 @@ impl Drop for ObjectUpload {
             part.abort();
         }
         if let Err(error) = self.store.runtime.block_on(self.unfinished.abort()) {
-            // The store's lifecycle rule for incomplete uploads must clean up.
+            // The uploaded parts are left for the object store's lifecycle rule to remove.
             eprintln!("twinctl: failed to abort the unfinished upload to {}: {error}", self.at());
         }
     }

@@ -104,7 +104,7 @@ async fn truncated_or_corrupt_backup_is_not_kept() {
 fn unwritable_directory_fails_before_any_request() {
     let operator = Operator::new();
     fs::write(operator.path("backups"), "a file").unwrap();
-    // Nothing listens there, so a request would cause exit code 3.
+    // Nothing listens on this port, so any request would cause exit code 3.
     let ran = operator.run("http://127.0.0.1:9", &["backup", "backups"]);
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(ran.stderr.contains("backups"), "{ran:?}");

@@ -85,7 +85,8 @@ fn unanswered_items_are_retried_and_refusals_reported() {
     assert_eq!(server.asked().body, ["b", "e"].map(|id| item(id) + "\n").concat());
 }
 
-/// The second item's outcome is unknown when the run stops. The resumed run learns it by sending the same key.
+/// The second item's outcome is unknown when the run stops. The resumed run learns the outcome by sending the same
+/// idempotency key.
 #[test]
 fn stopped_conditional_run_prints_its_id_and_resumes_with_same_keys() {
     let items = "{\"id\":\"a\",\"ifMatch\":\"1\"}\n{\"id\":\"b\",\"ifMatch\":\"1\"}\n";
@@ -160,7 +161,8 @@ fn truncated_file_is_refused_and_truncated_stdin_is_resumable() {
     let operator = Operator::new();
     let [a, b, c] = ["a", "b", "c"].map(|id| format!("{{\"id\":\"{id}\",\"tags\":{{\"rows\":[1,2]}}}}"));
     let (array, spread) = (format!("[{a},{b},{c}]"), format!("{{\n{}\n{b}\n{c}\n", &a[1..]));
-    // Truncate the file inside the last item, after an array nested in it, and after a complete item.
+    // The cases truncate the file at three points: inside the last item, after an array nested in that item, and after
+    // a complete item.
     for (whole, cut) in [(&array, 2), (&array, 3), (&array, 1), (&spread, 3)] {
         let server = Server::start([]);
         fs::write(operator.path("changes"), &whole[..whole.len() - cut]).unwrap();

@@ -169,7 +169,8 @@ fn a_twin_that_its_box_recreates_during_a_reverted_replacement_is_deleted() {
         node.succeed(APPLY_ALL);
     }
 
-    // Restore the state before the run's last stage, in which the box has attached the old device once more.
+    // Recreate the state just before the run's last stage, assuming that the box has attached the replaced device once
+    // more.
     node.succeed(r#"twin patch store-2-fridge-1 {"tags":{"lastApplied":{"isMoving":true}}}"#);
     node.succeed("twin put store-2-fridge-2 --site store-2 {}");
 
@@ -177,8 +178,8 @@ fn a_twin_that_its_box_recreates_during_a_reverted_replacement_is_deleted() {
     assert!(!node.succeed("twin list").contains("store-2-fridge-2"));
 }
 
-/// Returns the URL of a proxy that refuses writes once the budget is used up. It refuses all batches, so that a run can
-/// stop after any twin.
+/// Returns the URL of a proxy that refuses writes once `budget` is used up. The proxy refuses all batch requests, so
+/// that a run can be interrupted after any single twin.
 fn interrupting_proxy(node: &LiveNode, budget: Arc<AtomicI64>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -35,7 +35,7 @@ fn credentials_go_to_a_file_that_only_its_owner_reads() {
 fn an_existing_file_is_not_overwritten_and_no_credentials_are_made() {
     let operator = Operator::new();
     fs::write(operator.path("g.json"), "the only copy").unwrap();
-    // Nothing listens there, so a request would cause exit code 3.
+    // Nothing listens on this port, so any request would cause exit code 3.
     let ran = operator.run("http://127.0.0.1:9", &ADD);
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(ran.stderr.contains("g.json already exists and was not overwritten"), "{ran:?}");
@@ -117,7 +117,7 @@ fn the_key_is_expected_beside_the_certificate_on_the_gateway() {
 fn private_key_is_not_sent_and_secret_is_not_accepted_for_a_certificate() {
     let operator = Operator::new();
     fs::write(operator.path("both.pem"), format!("{CERTIFICATE}-----BEGIN PRIVATE KEY-----\n")).unwrap();
-    // Nothing listens there, so a request would cause exit code 3.
+    // Nothing listens on this port, so any request would cause exit code 3.
     let ran = operator.run("http://127.0.0.1:9", &[&ADD[..], &["--certificate", "both.pem"]].concat());
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(ran.stderr.contains("contains a private key"), "{ran:?}");
@@ -129,7 +129,8 @@ fn private_key_is_not_sent_and_secret_is_not_accepted_for_a_certificate() {
     assert!(!ran.stderr.contains(SECRET) && !operator.path("g.json").exists(), "{ran:?}");
 }
 
-/// A pipe is allowed, for a shell's `<(...)`. Endless input and directories are refused before any request.
+/// The file need not be a regular file, so that a shell's `<(...)` works. Endless input and directories are refused
+/// before any request.
 #[test]
 fn endless_certificate_or_ca_file_is_refused() {
     let operator = Operator::new();

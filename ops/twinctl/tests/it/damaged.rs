@@ -52,7 +52,7 @@ fn no_backup_is_left(operator: &Operator) {
     assert!(left.is_empty(), "{left:?}");
 }
 
-/// Changes every 199 in the file to 198.
+/// Corrupts the state file by changing every price of 199 to 198.
 fn change_price(state_file: &Path) {
     let content = fs::read(state_file).unwrap();
     let places = (0..content.len() - PRICE.len()).filter(|at| content[*at..].starts_with(PRICE));

@@ -305,7 +305,7 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     says(&ran, "ok", "token", &["accepted"]);
     says(&ran, "WRONG", "cluster", &["node n1 is not responding: a node of another cluster is at its address"]);
 
-    // `doctor` also prefers a member to another cluster's node while the cluster has no leader.
+    // Even while the cluster has no leader, `doctor` prefers a member of the cluster over another cluster's node.
     let stranger = Server::start([refuses(), refuses()]);
     let none_leads = || problem("503 Service Unavailable", "", r#"{"code":"no-active-node"}"#);
     let copy = json("200 OK", r#"{"nodes":[{"name":"n2","state":"standby"},{"name":"n3","state":"standby"}]}"#);

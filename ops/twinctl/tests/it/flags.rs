@@ -1,4 +1,4 @@
-//! The effects of the flags that occur in no other test.
+//! Tests the command-line flags that no other test covers.
 
 use std::fs;
 use std::net::TcpListener;
@@ -54,7 +54,7 @@ fn a_forced_replacement_of_the_same_model_gets_the_firmware() {
 fn a_change_sets_tags_and_counts_by_its_condition_and_an_export_has_its_history() {
     let node = LiveNode::start();
     node.succeed("twin put label");
-    // No device reports the price, so only the condition can make it count as applied.
+    // No device reports the price, so only the `--applied-if` condition can make the change count as applied.
     node.succeed(
         r#"change start sale --where deviceId='label' --desired {"price":2} --tags {"sale":1} --applied-if tags.sale=1"#,
     );

@@ -1,4 +1,4 @@
-//! Tests the folder's tables as spreadsheet users save them, against a real node.
+//! Tests a folder's tables in the forms in which spreadsheet users save them, against a real node.
 
 use crate::config::{APPLY, edit, with_folder, write};
 

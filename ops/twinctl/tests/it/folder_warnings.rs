@@ -1,4 +1,5 @@
-//! Tests the warnings about ineffective parts of a folder, and about manual edits that it reverts.
+//! Tests the warnings about ineffective parts of a folder, and about manual edits that applying the folder would
+//! revert.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Several nodes behind one `--url`.
+//! Tests `twinctl` with several nodes listed in `--url`.
 
 use twin_testkit::ports::free_local;
 

@@ -88,7 +88,7 @@ fn named_pipe_is_refused_for_token_ca_and_certificate() {
     assert!(!operator.path("g.json").exists());
 }
 
-/// The token comes through a pipe, as with the shell's `<(...)`, so that it need not be stored on disk.
+/// The token is read from a pipe, as with the shell's `<(...)`, so that it need not be stored on disk.
 #[test]
 fn a_token_may_come_through_a_pipe_that_the_shell_makes() {
     let server = Server::start([json("200 OK", r#"{"sites":[]}"#)]);

@@ -139,7 +139,7 @@ fn device_certificate_is_sent_as_pem_and_private_key_is_never_sent() {
         let sent = CertificateDer::from_pem_slice(asked["certificate"].as_str().unwrap().as_bytes()).unwrap();
         assert_eq!(sent, *certificate.der());
     }
-    // Nothing listens there: all of these are refused before any request.
+    // Nothing listens on this port: each file must be refused before any request is sent.
     for bytes in [key.serialize_pem().into_bytes(), key.serialize_der(), vec![b'x'; 70_000], vec![0xC0; 9]] {
         let ran = add("http://127.0.0.1:1", &bytes);
         assert!(ran.code == 2 && ran.stderr.contains("lamp-7.crt"), "{ran:?}");

@@ -19,7 +19,7 @@ const PROBE: &str = "HEAD /healthz";
 /// A request that a client sent.
 #[derive(Debug)]
 pub(crate) struct Asked {
-    /// `GET /api/v1/...`, as it came off the wire.
+    /// The request line as received, such as `GET /api/v1/...`.
     pub(crate) line: String,
     pub(crate) body: String,
     request: Received,
@@ -75,7 +75,7 @@ impl Server {
         format!("http://{}", self.address)
     }
 
-    /// The next request, in order.
+    /// Waits for the next request that the server has received.
     pub(crate) fn asked(&self) -> Asked {
         self.asked.recv_timeout(STEP_TIMEOUT).unwrap()
     }

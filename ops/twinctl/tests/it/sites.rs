@@ -84,7 +84,8 @@ fn auto_keeps_the_current_cell_or_the_target_of_a_running_move() {
     assert!(ran.code == 0 && ran.stdout == told, "{ran:?}");
     assert_eq!(sent_place(&server), serde_json::json!({"cell": "rome", "reason": null, "auto": true}));
 
-    // A running move is not cancelled, and automatic placement may have moved the site again by the next poll.
+    // `--auto` does not cancel a move in progress, and automatic placement may have moved the site again by the next
+    // poll.
     let moving = || placed("rome", "\"berlin\"", "null");
     let server = Server::start([moving(), moving(), placed("tokyo", "null", "null")]);
     let ran = Operator::new().run(&server.url(), &auto);

@@ -40,7 +40,8 @@ fn write_only_credentials_suffice_and_all_parts_but_the_last_are_equal() {
     assert!(whole.line.starts_with("PUT") && completes.completes(), "{conditional:?}");
 }
 
-/// Unlike Amazon S3, moto enforces the condition only for a single PUT, so the proxy refuses multipart completions.
+/// Unlike Amazon S3, moto enforces `If-None-Match` only for a single PUT, so the proxy refuses multipart completions in
+/// its place.
 #[test]
 fn no_backup_is_ever_replaced_and_one_that_is_refused_leaves_no_parts() {
     let Some(moto) = Moto::start() else { return };

@@ -1,4 +1,4 @@
-//! Titles and units in tables, and the lists over all sites.
+//! Tests the titles and units in tables, and the list commands that span all sites.
 
 use serde_json::json;
 use twin_testkit::blocking::wait_for;

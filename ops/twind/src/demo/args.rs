@@ -19,7 +19,8 @@ pub(crate) struct DemoArgs {
     /// Stop after this many seconds and print a summary, instead of running until Ctrl-C
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) seconds: Option<u64>,
-    /// Keep the data in this directory, and resume from it next time [default: a temporary one, removed at the end]
+    /// Keep the data in this directory, and resume from it next time [default: a temporary directory, removed at the
+    /// end]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Number of nodes, 1 or 3. With 3, the leader of the main store's cell is killed to show a failover
@@ -38,8 +39,8 @@ pub(crate) struct DemoArgs {
     /// Number of devices in the main store, up to 20,000
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=DEVICES_MAX))]
     pub(crate) devices: u32,
-    /// Reports per second of the main store [default: as many as the machine acknowledges quickly, up to one per
-    /// device]
+    /// Reports per second that the main store sends [default: as many as this machine can acknowledge with low latency,
+    /// up to one per device]
     #[arg(long, value_name = "REPORTS_PER_S", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
     /// Listen address of the REST API [default: 127.0.0.1:8080, or any free port if that is taken]

@@ -14,7 +14,7 @@ use super::retry::observe;
 
 /// Interval between rounds. In each round, every audited label sends one report.
 pub(crate) const ROUND_EVERY: Duration = Duration::from_millis(100);
-/// Maximum number of rounds, so that the numbers fit into a twin.
+/// Maximum number of rounds, so that all report numbers fit within a twin's size limit.
 pub(crate) const ROUNDS_MAX: usize = 200;
 /// Number of audited labels. Consecutive labels are served by different gateways.
 const LABELS: usize = 10;
@@ -43,7 +43,7 @@ impl ReportAudit {
         Ok(audit)
     }
 
-    /// Sends the next number from every label.
+    /// Sends the next numbered report from every label.
     pub(crate) async fn send_round(&mut self) -> Result<(), ReportError> {
         let receipts = self.report(json!({self.rounds.to_string(): true})).await?;
         self.receipts.extend(receipts);

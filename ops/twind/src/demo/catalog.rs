@@ -36,7 +36,8 @@ pub(crate) const FRIDGES: [(&str, f64); 6] = [
 const BRANCH_FRIDGES: usize = 2;
 /// The SKU of the first product. The other products are numbered consecutively.
 pub(crate) const COFFEE_SKU: usize = 4711;
-/// The main store's first SKU. Its prices change constantly, so its SKUs must not overlap those of the rollout.
+/// The main store's first SKU. That store's prices change constantly, so its SKUs must not overlap the SKU that the
+/// rollout targets.
 const MAIN_STORE_FIRST_SKU: usize = 100_000;
 
 /// The title of a store. The main store has index 0.

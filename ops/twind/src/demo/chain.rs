@@ -61,7 +61,7 @@ impl Chain {
             (1..self.stores).partition(|index| self.scene_of(*index) == Scene::Healthy);
         let troubled = self.start_branches(&troubled, &stop).await;
 
-        // Most of the time is spent waiting for the far node, so three setups run at once.
+        // A setup mostly waits for the distant node in Frankfurt, so run three setups concurrently.
         let (one_half, other_half) = healthy.split_at(healthy.len() / 2);
         let (_, one_half, other_half) = tokio::join!(
             self.retry(&stop, Self::set_up_main_store),
@@ -206,7 +206,7 @@ pub(crate) fn import(rest: &Client, twins: &[Value]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a branch's site id. Ids count from 1, and the main store has index 0.
+/// Returns a branch's site id. Indexes count from 0, which is the main store, and the numbers in ids count from 1.
 fn branch_id(index: usize) -> String {
     format!("store-{:02}", index + 1)
 }

@@ -174,8 +174,9 @@ pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Re
     Ok((nodes.nodes.into_iter().next().and_then(|node| node.peer).unwrap_or_default(), file))
 }
 
-/// Moves the leadership of all cells from the first node to the nodes in Madrid. The controller would take a minute or
-/// more to do so. If `keeps_first` is true, the first node then leads the cell `first` again. Does blocking I/O.
+/// Moves the leadership of all cells from the first node to the nodes in Madrid. The placement controller would take a
+/// minute or more to do so. If `keeps_first` is true, the first node then leads the cell `first` again. Does blocking
+/// I/O.
 pub(super) fn relieve_far_node(rest: &Client, keeps_first: bool) {
     for step in ["drain", "resume"].into_iter().chain(keeps_first.then_some("prefer")) {
         let path = ApiPath::new(&format!("nodes/{FAR_NODE}/{step}"));
@@ -205,7 +206,7 @@ pub(super) fn check_redundancy(rest: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies a file for the commands that the demo prints. The copy keeps the original's mode, such as 0600.
+/// Copies a file that the demo's printed example commands use. The copy keeps the original's mode, such as 0600.
 fn copy_private(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::copy(from, to).map(drop).with_context(|| format!("cannot write {}", to.display()))
 }

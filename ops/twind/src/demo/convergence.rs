@@ -32,7 +32,7 @@ struct TrackedPrice {
     delivered: bool,
 }
 
-/// Tracks the state of each price through the events.
+/// Tracks the convergence state of each price from the event stream.
 #[derive(Debug, Default)]
 pub(crate) struct PriceTracker {
     tally: PriceTally,

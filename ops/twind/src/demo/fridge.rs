@@ -1,5 +1,5 @@
-//! The demo's watch, rule and behaviours: a fridge is warm, its fan starts, the store's twin counts it, and its manager
-//! is notified.
+//! The demo's watch, rule and behaviours: when a fridge gets warm, its fan starts, the store's twin counts the fridge
+//! as warm, and the store's manager is notified.
 
 use std::fmt;
 use std::time::Duration;
@@ -64,8 +64,8 @@ pub(crate) fn define(rest: &Client) -> anyhow::Result<()> {
         "until": format!("{temperature} < 5"), "desired": {"fan": true}, "otherwise": {"fan": false},
     });
 
-    // The demo runs for only minutes, so its charts need a shorter step than a watch's series has, and its main fridge
-    // needs a shorter alarm delay.
+    // The demo runs for only minutes. So its charts need a series with a shorter step than a watch's own series, and
+    // its main fridge needs a shorter alarm delay.
     let series =
         json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT1M", "keep": "P40D", "decimals": 1});
     let mut quick = templates["fridge"]["properties"].clone();
@@ -145,8 +145,8 @@ pub(crate) async fn run(store: &Store, mut snapshots: watch::Receiver<StoreSnaps
     }
 }
 
-/// The scene of the warm fridge: waits for its alarm, and for the manager's e-mail unless an earlier run has opened the
-/// alarm.
+/// Plays the warm fridge scene: waits for the fridge's alarm and, unless an earlier run opened that alarm, for the
+/// e-mail to the manager.
 pub(crate) async fn scene(stage: &Stage<'_>) -> String {
     if stage.store.devices(Kind::Fridge).next().is_none() {
         return "Skipped the warm fridge: the store has too few devices.".to_owned();

@@ -7,7 +7,8 @@ use super::SITE;
 use super::screen::ColourPainter;
 use super::status::grouped;
 
-/// A warning about the figures of an unoptimised build, with its line break.
+/// A warning that an unoptimised build gives worse performance figures, ending with a newline. Empty in a release
+/// build.
 const BUILD_NOTE: &str = if cfg!(debug_assertions) {
     "  Unoptimised build: less load and much slower acks than with --release.\n"
 } else {
@@ -26,7 +27,7 @@ pub(crate) struct DemoIntro<'a> {
     pub(crate) data_dir: &'a Path,
     pub(crate) temporary: bool,
     pub(crate) stores: u64,
-    /// Gateways and devices of the main store.
+    /// The numbers of gateways and devices in the main store.
     pub(crate) gateways: usize,
     pub(crate) devices: usize,
     /// Number of nodes. With several, the demo kills the leader once, and again whenever `k` is pressed.
@@ -85,7 +86,8 @@ impl DemoIntro<'_> {
         let ca = shell_word(&data_dir.join("ca.pem").display().to_string());
         let ca = if self.tls { format!(" --cacert {ca}") } else { String::new() };
         let _ = writeln!(out, "\n  Try these in another terminal. First set the token and the address:\n");
-        // The token goes through a pipe, because other users of the machine can read a process's arguments.
+        // The printed commands pass the token through a pipe, because other users of the machine can read a process's
+        // arguments.
         let _ = writeln!(out, "    auth() {{ echo \"Authorization: Bearer $(cat {token})\"; }}; api={http_url}/api/v1");
         let json = "-H 'content-type: application/json'";
         for (what, command) in [

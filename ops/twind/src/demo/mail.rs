@@ -13,8 +13,8 @@ const MANAGER: &str = "manager@chain.example";
 const LINK_POLL: Duration = Duration::from_millis(20);
 const LINK_POLLS: usize = 150;
 
-/// Sets the sink and the sign-in URL, which change in each run, and creates the store manager's role and policy. Does
-/// blocking I/O.
+/// Sets the mail sink and the sign-in URL, whose addresses change in each run, and creates the store manager's role and
+/// policy. Does blocking I/O.
 pub(crate) fn define(rest: &Client, mailbox: &Mailbox, http_url: &str) -> Result<(), twin_client::Error> {
     let sink = json!({"format": "email", "url": format!("smtp://{}", mailbox.addr), "from": "twinmesh@chain.example"});
     rest.put_definition(DefinitionKind::Sink, "mail", &sink)?;
@@ -32,8 +32,8 @@ pub(crate) fn define(rest: &Client, mailbox: &Mailbox, http_url: &str) -> Result
     Ok(())
 }
 
-/// Requests a sign-in link as the store manager, and blocks until it arrives. Returns `None` if it does not, as when
-/// the manager has three unused links.
+/// Requests a sign-in link as the store manager, and blocks until its e-mail arrives. Returns `None` if no link
+/// arrives, as when the manager already has the maximum of three unused links.
 pub(crate) fn manager_link(rest: &Client, mailbox: &Mailbox) -> Option<String> {
     rest.request_sign_in_link(MANAGER).ok()?;
     (0..LINK_POLLS).find_map(|_| {

@@ -11,8 +11,8 @@ use super::ramp::LoadRamp;
 use super::snapshot::StoreSnapshot;
 use super::status::StatusFigures;
 
-/// Maximum wait for the main store's devices to attach before the load begins. A gateway may have more devices than its
-/// session accepts.
+/// Maximum wait for the main store's devices to attach before the load begins. Some may never attach, since a gateway
+/// may have more devices than its session accepts.
 const ATTACH_WAIT: Duration = Duration::from_secs(10);
 /// Rates and latencies are averaged over this many frames, because acks come in bursts.
 const SMOOTH_FRAMES: usize = 4;

@@ -59,7 +59,8 @@ fn advance_move(rest: &Client) -> anyhow::Result<Option<String>> {
 
     if place.cell == FAR_CELL {
         if place.why == "nearest" {
-            // On a busy machine, a slow latency survey or an election can make the far cell seem the nearest.
+            // On a busy machine, a slow latency survey or an election can make the far cell seem the nearest. Move that
+            // cell's leadership back to the far node.
             rest.send(&Request::new(Method::POST, ApiPath::new("nodes/n1/prefer")).repeatable())?;
         }
         if place.why != "default" {

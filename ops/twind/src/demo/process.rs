@@ -17,11 +17,11 @@ use crate::cli::TracesArgs;
 /// The addresses that a node listens on. They are saved, so that the node is found again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeAddresses {
-    /// For the REST API.
+    /// The listen address of the REST API.
     pub(crate) http: SocketAddr,
-    /// For gateways.
+    /// The listen address for gateways.
     pub(crate) quic: SocketAddr,
-    /// For other nodes.
+    /// The listen address for other nodes.
     pub(crate) peer: SocketAddr,
     /// The address of the relay through which other nodes reach `peer`; `None` if they connect directly.
     pub(crate) wire: Option<SocketAddr>,

@@ -8,7 +8,7 @@ use twin_sim::store::Latencies;
 const REPORTS_PER_S_MIN: f64 = 40.0;
 /// The rate rises while the median ack latency is below this value.
 const FAST_ACK: Duration = Duration::from_millis(25);
-/// The rate falls when the median ack latency exceeds this value. At lower latencies, each batch of reports is
+/// The rate falls when the median ack latency exceeds this value. Below this value, each batch of reports is
 /// acknowledged long before the next batch is sent.
 const SLOW_ACK: Duration = Duration::from_millis(60);
 

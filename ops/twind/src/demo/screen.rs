@@ -30,12 +30,12 @@ impl ColourPainter {
     }
 }
 
-/// Standard output.
+/// Writes the demo's lines and status to standard output.
 pub(crate) struct DemoTerminal {
     live: Option<ProgressBar>,
     pub(crate) paint: ColourPainter,
     begun: Instant,
-    /// When the last status line was written, since `begun`.
+    /// The time of the last status line, relative to `begun`.
     logged_at: std::cell::Cell<Duration>,
 }
 

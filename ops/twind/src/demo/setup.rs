@@ -59,8 +59,8 @@ impl Setup {
         fridge::define_behaviours(rest).context("failed to create the fridge behaviours")?;
         mail::define(rest, &self.mailbox, &self.http_url).context("failed to create the store manager")?;
 
-        // The chain's setup sets the gateways' titles last, so a title means that an earlier run finished. The labels
-        // then keep their prices.
+        // The last step of the chain's setup sets the gateways' titles, so a title means that an earlier run finished
+        // the setup. The labels then keep their prices.
         let is_new = site.gateways.iter().all(|gateway| gateway.title.is_none());
         let is_in_scene = |twin: &Value| twin["id"] == COFFEE_LABEL || twin["tags"]["kind"] == "fridge";
         let (in_scenes, other_twins): (Vec<_>, _) =

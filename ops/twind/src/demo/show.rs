@@ -32,8 +32,8 @@ use super::stop::DemoStopSignals;
 use super::story::Stage;
 use super::{OUTBOX_BYTES_MAX, console, convergence, fridge, mail, prices, snapshot, status, webhook};
 
-/// Interval between status updates. It is out of step with the gateways, which report twice a second. Otherwise every
-/// update would catch the same gateway in mid-commit, and its messages would seem stuck.
+/// Interval between status updates. Deliberately not a multiple of the gateways' 500 ms report interval: otherwise
+/// every update would catch the same gateway in mid-commit, and its messages would seem stuck.
 const FRAME: Duration = Duration::from_millis(470);
 /// How long a setup request is retried, for example while a node does not know of a new cell yet.
 const SETUP_RETRY_FOR: Duration = Duration::from_secs(10);
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         tokio::select! {
             started = &mut starting => started?,
             () = stop.wanted() => {
-                // A partly started cluster cannot be stopped cleanly.
+                // Let the start finish first, since a partly started cluster cannot be stopped cleanly.
                 let _ = writeln!(std::io::stderr(), "twind: stopping: waiting for the nodes to finish starting");
                 let (nodes, _) = starting.await?;
                 nodes.shutdown().await;
@@ -212,8 +212,8 @@ async fn show(
     let kills = stage.kills.get();
     screen.finish();
 
-    // Written to standard error, because the summary must be the last line of the output. Fails if the terminal was
-    // closed.
+    // Write to standard error, because the summary must be the last line of standard output. Ignore the error that
+    // occurs if the terminal was closed.
     let _ = writeln!(std::io::stderr(), "twind: stopping: draining the gateways, then stopping the nodes");
     steering.cancel();
     // Only reports acknowledged before the stop count towards the rate.
@@ -234,7 +234,7 @@ async fn serve_keys(stage: &Stage<'_>, intro: &DemoIntro<'_>) {
     let mut keys = KeyboardInput::listen();
     loop {
         match keys.pressed().await {
-            // Ignored while a kill is in progress.
+            // The key press is ignored while a kill is in progress.
             'k' => stage.kill_wanted.notify_waiters(),
             'c' => stage.screen.write(&intro.text(stage.screen.paint)),
             'o' => {

@@ -18,7 +18,7 @@ pub(crate) struct StoreSnapshot {
     pub(crate) fridge: Option<FridgeState>,
     /// The gateway that holds the uplink; `None` while no other gateway connects through it.
     pub(crate) proxy: Option<String>,
-    /// The store's cell; `None` if the cluster has only one.
+    /// The store's cell; `None` if the cluster has only one cell.
     pub(crate) cell: Option<String>,
 }
 

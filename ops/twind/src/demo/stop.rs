@@ -16,7 +16,7 @@ pub(crate) struct DemoStopSignals {
 }
 
 impl DemoStopSignals {
-    /// Installs the handlers at once, so that the demo cleans up whenever it is stopped.
+    /// Installs the signal handlers immediately, so that the demo cleans up no matter when it is stopped.
     pub(crate) fn listen(seconds: Option<u64>) -> anyhow::Result<Self> {
         let listen = |kind| signal(kind).context("cannot listen for signals");
         Ok(Self {

@@ -34,7 +34,7 @@ pub(crate) struct Stage<'a> {
     /// Whether the warm fridge's alarm was open before this run.
     pub(crate) had_alarm: bool,
     pub(crate) kills: Cell<KillTally>,
-    /// Requests the kill of the store's leader.
+    /// Notified to request that the leader of the store's cell be killed.
     pub(crate) kill_wanted: Notify,
 }
 

@@ -7,8 +7,8 @@ use crate::process::{TIMEOUT, Twind};
 
 const TWINS: u64 = 100;
 
-/// Streams batch items with increasing `n`, starting at `from`, and kills the node after `after_results` results.
-/// Returns the results that arrived.
+/// Streams batch items with increasing `n`, starting at `from`, and kills the node once it has returned `after_results`
+/// results. Returns the results that arrived.
 fn items_until_killed(node: Twind, after_results: usize, from: u64) -> Vec<Value> {
     let request = Request::api("POST", "twins:batchUpdate", &node.token).chunked("application/x-ndjson").keep_alive();
     let mut to = request.write(tcp(node.door.addr, TIMEOUT).unwrap()).unwrap();

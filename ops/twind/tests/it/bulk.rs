@@ -116,7 +116,7 @@ fn delete_site_with_kills() -> bool {
     let delete = Request::api("DELETE", "sites/store-1?cascade=true", &node.token);
     let _unanswered = delete.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     let marked = Instant::now();
-    // The deletion may complete before this thread polls.
+    // A 404 also counts as begun, because the deletion may complete before this thread polls.
     let is_begun = |(status, site): (u16, Value)| status == 404 || site["deleting"] == true;
     while !is_begun(node.request("GET", "sites/store-1", None)) {
         assert!(marked.elapsed() < Duration::from_secs(60), "the site was not marked as deleting");
@@ -152,9 +152,9 @@ fn delete_site_with_kills() -> bool {
     killed_in_between
 }
 
-/// Reads an export from `cursor`. After reading `after` twins, kills the node if `kill` is set, and otherwise
-/// disconnects. Returns the node unless it was killed, the twins that arrived as complete lines, and whether the export
-/// reached its end.
+/// Reads an export from `cursor`. Once the number of twins read reaches `after`, kills the node if `kill` is set, and
+/// otherwise disconnects. Returns the node unless it was killed, the twins that arrived as complete lines, and whether
+/// the export reached its end.
 fn interrupted_export(
     node: Twind,
     cursor: Option<&str>,

@@ -80,7 +80,8 @@ async fn gateway_falls_back_to_tcp_and_returns_to_quic_when_udp_is_unblocked() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn alarm_overtakes_backlog_over_tcp() {
     const REPORTS: usize = 3_000;
-    /// Bytes that the proxy lets through: more than is in flight ahead of an alarm, but a small part of the backlog.
+    /// Number of bytes that the proxy lets through: enough for the data in flight ahead of the alarm, but only a small
+    /// part of the backlog.
     const ALLOWED_BYTES: u64 = 400 * 1024;
     let store = Store::open();
     let shelf = device("shelf");

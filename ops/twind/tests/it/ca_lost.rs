@@ -81,15 +81,15 @@ fn missing_ca_key_fails_start_but_missing_certificate_is_recreated() {
         assert!(message.contains(text), "{text} in {message}");
     }
     let message = start_error(&data, &["--new-ca"]);
-    // The usual advice to drop `--new-ca` would not help without the key, so the message must advise moving the
-    // certificate away.
+    // The usual advice to drop `--new-ca` would not help while the key is missing, so the message must advise moving
+    // the certificate away.
     assert!(
         message.contains("ca.pem exists") && message.contains("only its key") && message.contains("move ca.pem away"),
         "{message}"
     );
     write(&data, &before);
 
-    // A certificate that is recreated from the key locks out no gateway.
+    // Recreating the certificate from the key does not lock out any gateway.
     std::fs::remove_file(data.join("ca.pem")).unwrap();
     let log = dir.path().join("log");
     Twind::start_logging(&data, File::create(&log).unwrap()).kill();
@@ -249,7 +249,7 @@ fn corrupt_ca_error_names_file_cause_and_remedy() {
             assert!(message.contains(text), "{text} in {message}");
         }
     }
-    // The remedy for the last case: remove the certificate.
+    // Applies the advised remedy for the last case, the misnamed certificate: removing it lets the node start.
     std::fs::remove_file(dir.path().join("ca.pem")).unwrap();
     Twind::start(dir.path()).kill();
     assert_eq!(&read(dir.path())[1], key);

@@ -18,7 +18,7 @@ fn backup_through_standby_is_restorable() {
     let (token, backups) = (three.folder.path().join("token"), three.folder.path().join("backups"));
     std::fs::write(&token, &three.token).unwrap();
     std::fs::create_dir(&backups).unwrap();
-    // Retried, because an election makes a backup fail.
+    // Retried, because a backup fails if an election interrupts it.
     let take = || {
         let standby = three.members[(three.active() + 1) % 3].process();
         let mut twinctl = Command::new(built("twinctl"));

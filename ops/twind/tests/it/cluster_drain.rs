@@ -33,7 +33,7 @@ fn drained_node_avoids_leadership_until_resumed_or_restarted() {
     // Every step is retried, since a busy machine causes spurious elections.
     wait_for("the node is drained", || post_action(three.any(), &name, "drain"), |status| *status == 204);
     wait_for("the node is listed as drained", || draining(three.any()), |names| *names == [name.clone()]);
-    // Without the drain, the node would win about half of these elections.
+    // If it were not drained, the node would win about half of the elections that this loop forces.
     for round in 0..4 {
         let node = three.members[drained].process();
         let killed = wait_for("another node leads", || three.active_of(node), |active| *active != drained);

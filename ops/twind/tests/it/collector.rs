@@ -47,8 +47,8 @@ impl Collector {
             for number in 0..usize::MAX {
                 let mut stream = listener.accept();
                 let Ok(request) = Received::read(&mut stream) else { continue };
-                // Records the request before responding, because after the response the node may exit and the test may
-                // stop waiting.
+                // Records the request before responding. Otherwise the node could exit, and the test stop waiting,
+                // before the request is recorded.
                 let _ = sender.send([request.head.into_bytes(), request.body].concat());
                 let status = if number < refused { "400 Bad Request" } else { "200 OK" };
                 let _ = stream.write_all(response_text(status, "", Some("")).as_bytes());

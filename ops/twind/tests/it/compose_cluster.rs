@@ -167,7 +167,7 @@ fn each_compose_node_has_volume_ports_and_stop_grace_period() {
     published.sort();
     published.dedup();
     assert_eq!(published.len(), 3 * NODES.len(), "each host port must be published once");
-    // The invite containers must reach n1 by its advertised peer name, which is in its certificate.
+    // The invite containers must reach n1 by its advertised peer host name, which n1's certificate covers.
     let told = compose.one("services/n1/environment/TWIND_ADVERTISE_PEER").split(':').next().unwrap();
     for name in &NODES[1..] {
         let url = compose.one(&format!("services/invite-{name}/environment/TWINMESH_URL"));

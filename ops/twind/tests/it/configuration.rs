@@ -51,7 +51,8 @@ fn arguments(help: &str) -> Vec<Argument> {
     let mut found: Vec<(&str, String)> = Vec::new();
     for line in section(help, "Arguments:").chain(section(help, "Options:")) {
         let words = line.trim();
-        // Descriptions are indented further, or follow the name after two spaces.
+        // A line indented by less than 8 columns starts an argument. Its description follows after two spaces, or on
+        // more deeply indented lines.
         if line.len() - line.trim_start().len() < 8 {
             let (name, text) = words.split_once("  ").unwrap_or((words, ""));
             found.push((name, text.trim().to_owned()));

@@ -136,7 +136,7 @@ fn check_stall_and_restart(part: Part) {
     let request = Request::api("PUT", "twins/stuck", &node.token).json(&json!({})).keep_alive();
     let _unanswered = request.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     assert!(supervisor.watchdog_fires(), "the watchdog is pinged although {part:?} is stalled");
-    // Only a stalled commit can be checked here: with a stalled reactor, even `/readyz` gets no response.
+    // Readiness can be checked only for a stalled commit: with a stalled reactor, even `/readyz` gets no response.
     if matches!(part, Part::Commit) {
         wait_for("the node is not ready", || node.get("/readyz"), |answer| answer.status == 503);
     }

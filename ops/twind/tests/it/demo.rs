@@ -294,7 +294,7 @@ fn demo_exports_spans_of_gateways_and_nodes() {
     let Collector { url, exports, .. } = Collector::start();
     demo(&["--otlp-endpoint", &url, "--trace-ratio", "1"]);
     let names: Vec<String> = exports.try_iter().flat_map(|export| spans(&export)).map(|span| span.name).collect();
-    // `send` comes from the gateways in the demo's own process, `commit` from the node processes.
+    // The `send` span comes from the gateways in the demo's own process, and the `commit` span from the node processes.
     for name in ["send", "commit"] {
         assert!(names.iter().any(|found| found == name), "no span {name:?} in {names:?}");
     }

@@ -27,7 +27,7 @@ fn ctrl_c_stops_gracefully() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     node.signal("-INT");
-    // A shutdown that times out would exit with a failure.
+    // If the shutdown timed out, the node would exit with a failure status.
     assert!(node.wait().0.success());
 }
 

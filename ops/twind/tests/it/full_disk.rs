@@ -128,8 +128,8 @@ fn node_serves_reads_on_full_disk_and_writes_once_space_is_freed() {
     }
 }
 
-/// Whether the journal's last written page has too little space left for the records written at startup. That page
-/// stays allocated when holes are punched in the rest of the file.
+/// Whether the journal's last written page has too little space left for the records written at startup. Punching holes
+/// in the file leaves that page allocated, so its free space is usable even on a full disk.
 fn last_journal_page_is_full(data_dir: &Path) -> bool {
     let Ok(journal) = std::fs::read(data_dir.join("log.journal")) else { return false };
     let end = (journal.iter().rposition(|byte| *byte != 0).unwrap() + 1).next_multiple_of(512);
@@ -142,7 +142,8 @@ fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
     let Some(disk) = Disk::new("200m") else { return };
     let data_dir = disk.data_dir();
     let mut value_now = 0;
-    // The node may write again between the check and the kill, so the file is checked again afterwards.
+    // The node may write again between the inner check and the kill, so this condition checks the journal again after
+    // the kill.
     while !last_journal_page_is_full(&data_dir) {
         let node = Twind::start(&data_dir);
         loop {
@@ -173,7 +174,7 @@ fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
     assert!(said["detail"].as_str().unwrap().contains(data_dir.to_str().unwrap()), "{said}");
     let (status, said) = get_at(addr, "/api/v1/twins/t").unwrap();
     assert!(status == 503 && said["retryAfterMs"].as_u64().is_some(), "{said}");
-    // The node counts as alive while its startup waits for disk space.
+    // The liveness probe succeeds while the node's startup waits for disk space.
     assert_eq!(get_at(addr, "/healthz").unwrap().0, 200);
     disk.make_room();
     let node = starting.join().unwrap();
@@ -291,7 +292,8 @@ fn batch_that_runs_out_of_space_promptly_returns_all_results() {
     assert!(batch(&node, "imports", &changes(0)).iter().all(|result| result["status"] == 201));
     disk.fill();
     let mut slowest = Duration::ZERO;
-    // The first batches still fit into the free space of the log's slots.
+    // Sends batches until one is refused entirely. The first batches still fit into the space that is already allocated
+    // for the log.
     for value in 1..200 {
         let begun = Instant::now();
         let results = batch(&node, "twins:batchUpdate", &changes(value));

@@ -35,7 +35,7 @@ fn slow_request_head_or_body_times_out() {
     let request = Request::api("PUT", "twins/slow", &node.token).header("Content-Type", "application/json");
     let body = request.header("Content-Length", 1000).keep_alive().to_bytes();
     std::thread::scope(|threads| {
-        // The node waits 5 s for a head and 10 s for a body.
+        // The node's timeouts are 5 s for the request head and 10 s for the body.
         let head = threads.spawn(|| send_slowly(addr, b"PUT /api/v1/twins/slow HTTP/1.1\r\nX-Long: "));
         let body = threads.spawn(|| send_slowly(addr, &body));
         for (sender, timeout_s) in [(head, 5), (body, 10)] {

@@ -31,11 +31,11 @@ fn retried_change_applies_once_when_node_is_killed_before_responding() {
     let mut node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({"desired": {"n": 0}}))).0, 201);
     let mut survived = 0;
-    // A twin remembers eight idempotency keys.
+    // Eight rounds, because a twin remembers eight idempotency keys and all keys are retried at the end.
     for round in 1..=8 {
         let (_, before) = desired(&node);
         let _unanswered = request(&node, round).write(node.door.connect(TIMEOUT).unwrap()).unwrap();
-        // The delay before the kill ranges from zero to longer than a commit.
+        // Across the rounds, the delay before the kill grows from zero to longer than a commit takes.
         let until = Instant::now() + Duration::from_micros(700 * (round - 1));
         while Instant::now() < until {
             std::hint::spin_loop();

@@ -73,7 +73,7 @@ fn non_regular_data_file_fails_start_without_hanging() {
     Twind::start(dir.path()).kill();
 }
 
-/// Tests pipes at the temporary `.new` paths that files are written to before being renamed.
+/// Tests named pipes at the temporary `.new` paths, where the node writes a file before renaming it.
 #[test]
 fn pipe_at_temporary_file_name_does_not_hang_start() {
     let dir = tempfile::tempdir().unwrap();

@@ -89,7 +89,8 @@ async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
     let mut number = 1;
     for tampering in [Tampering::Changed, Tampering::Dropped, Tampering::Repeated] {
         let (session, begun) = (store.gateways[1].status().session, Instant::now());
-        // Retried, because the tampering may hit leftover bytes of an earlier link.
+        // Retried, because the tampering may affect leftover bytes of an earlier link, and leave the current session
+        // intact.
         while store.gateways[1].status().session == session {
             assert!(begun.elapsed() < TIMEOUT, "the session survived bytes that were {tampering:?}");
             relay.tamper(tampering);
@@ -227,8 +228,8 @@ async fn proxied_link_requires_same_site_and_survives_displaced_proxy_session() 
 async fn proxy_at_capacity_answers_that_it_is_full() {
     let fixture = ProxyFixture::open().await;
     let (begun, mut carried) = (Instant::now(), Vec::new());
-    // The proxy may accept more relay requests than its limit in total, because the node closes idle links after a
-    // while, which frees their slots.
+    // Over time, the proxy may accept more relay requests than it has slots, because the node eventually closes idle
+    // links, which frees their slots.
     while let (stream, NeighbourAnswer { is_full: false, .. }) = ask_to_carry(fixture.address).await {
         assert!(begun.elapsed() < TIMEOUT, "the proxy never reported that it is full");
         carried.push(stream);

@@ -81,7 +81,8 @@ fn start_fails_on_corrupt_log_or_journal() {
     Twind::start(dir.path()).kill();
     let log = dir.path().join("log.redb");
     let whole = std::fs::read(&log).unwrap();
-    // Redb checks some of its structures with assertions, which must not be printed as a panic.
+    // Corrupts the file's header. Redb checks some of its structures with assertions, and a failed assertion must not
+    // be printed as a panic.
     for at in (0..320).step_by(8) {
         let mut bytes = whole.clone();
         bytes[at] ^= 0xff;

@@ -64,7 +64,7 @@ async fn carry(
     tampering: Arc<Mutex<Option<Tampering>>>,
     mut held: watch::Receiver<bool>,
 ) {
-    /// A `NeighbourAsked` frame is no longer than this, and is left intact. Only longer reads, which are link traffic,
+    /// The maximum size of a `NeighbourAsked` frame, which must stay intact. Only longer reads, which are link traffic,
     /// are tampered with.
     const NEIGHBOUR_ASKED_BYTES_MAX: usize = 32;
     let ((mut from_other, mut to_other), (mut from_gateway, mut to_gateway)) =

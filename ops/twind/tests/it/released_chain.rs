@@ -18,8 +18,8 @@ const STORES: usize = 500;
 /// The number of stores that have a running gateway. The others are still being installed.
 const RUNNING: usize = 40;
 const BLIND: usize = 13;
-/// How long the test checks that no alarm opens: three coverage audit periods. If coverage were enabled, an alarm would
-/// open after two.
+/// How long the test waits before asserting that no alarm opened: three coverage audit periods. If coverage were
+/// enabled, an alarm would open after two periods.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[test]

@@ -92,7 +92,8 @@ fn each_row_applies_once_despite_random_kills_of_node_and_replay() {
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     let mut rng = SeededRng(7);
     let files = ["a.csv", "b.csv"];
-    // Far more rows than can be replayed between the kills, however long the node takes to restart.
+    // The recordings are long enough that the replay cannot finish before the last kill, however long the node takes to
+    // restart.
     let recordings = [recorded(9_000, &mut rng), recorded(7_000, &mut rng)];
     for (file, recorded) in files.iter().zip(&recordings) {
         simulator.recording(file, &recorded.text);
@@ -208,7 +209,7 @@ fn refused_recording_does_not_fail_later_recordings_of_the_device() {
     }
     let (_, twin) = node.request("GET", "twins/s", None);
     assert_eq!(twin["properties"]["reported"]["value"], json!(5));
-    // Replays the first recording again, with one more row. Its earlier refusals must still be reported.
+    // Replays the first recording again, with one more row. The rows that were refused earlier must still be reported.
     simulator.recording("s.csv", &format!("{refused}t6,6\n"));
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "rows=3 acked=1\n"), "{}", ended.stderr);
@@ -311,8 +312,8 @@ fn disconnected_gateway_shows_its_final_status() {
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     simulator.recording("s.csv", "timestamp,value\nt1,1\nt2,2\n");
-    // The first heartbeat shows a backlog and no attached device, and the replay ends long before the second is due. So
-    // the status checked below must have been sent at shutdown.
+    // The first heartbeat shows a backlog and no attached device, and the replay ends long before the second heartbeat
+    // is due. So the status checked below must have been sent at shutdown.
     assert_eq!(simulator.replay(&["s.csv"]).code, Some(0));
     let read = || node.request("GET", "sites/store-1", None).1["gateways"][0].clone();
     let as_it_left = wait_for("the gateway's last status", read, |gateway| {

@@ -98,7 +98,8 @@ fn wait_for_audit_entry(node: &Twind, what: &str, target: &str) -> String {
     })
 }
 
-/// A node with one twin, and the still open session of the gateway that sent the recorded traffic for that twin.
+/// A node with one twin, and a gateway that has sent the recorded traffic for that twin and whose session is still
+/// open.
 struct Fixture {
     node: Twind,
     _dir: tempfile::TempDir,

@@ -156,7 +156,7 @@ async fn report_until_attached(gateway: &LoadedGateway, twin: &TwinId, n: u64) {
     panic!("{twin} is not attached: {:?}", gateway.gateway.link(twin));
 }
 
-/// The twin's counters that must never decrease.
+/// Returns those counters of the twin that must never decrease.
 fn versions(twin: &Value) -> [u64; 4] {
     let properties = &twin["properties"];
     let incarnation = twin["etag"].as_str().unwrap().split('-').next().unwrap().trim_start_matches('"');

@@ -41,8 +41,8 @@ fn running_store_exits_with_id_prefix_hint_on_id_conflict() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     std::fs::write(folder.path().join("token"), &node.token).unwrap();
-    // The startup check looks only at the first device id, so it misses this conflict, as it would if two stores
-    // started together.
+    // Creates a conflict on the second device id. The startup check looks only at the first id, so it misses this
+    // conflict, just as it would if two stores started simultaneously.
     assert_eq!(node.request("PUT", "twins/label-0002", Some(json!({"desired": {}}))).0, 201);
     let (quic, http) = (node.ready["quic"].as_str().unwrap(), node.ready["http"].as_str().unwrap());
     let mut store = Command::new(simulator::program());

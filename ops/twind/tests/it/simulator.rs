@@ -34,7 +34,7 @@ pub fn built(name: &str) -> PathBuf {
     program
 }
 
-/// A gateway for `twin-sim replay`, with a folder for its credentials and recordings.
+/// A simulated gateway that runs `twin-sim replay`, with a folder for its credentials and recordings.
 pub struct Simulator {
     /// The path of the `twin-sim` binary to run.
     pub program: PathBuf,

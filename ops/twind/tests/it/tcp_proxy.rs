@@ -19,7 +19,7 @@ pub struct NodeProxy {
     udp: TestNetwork,
     /// The current partition of TCP traffic, if any.
     tcp: watch::Sender<Option<PartitionKind>>,
-    /// The limit on the total bytes forwarded to the node over TCP.
+    /// The cumulative byte count at which forwarding to the node over TCP stops.
     allowed: watch::Sender<u64>,
     carried: Arc<AtomicU64>,
 }

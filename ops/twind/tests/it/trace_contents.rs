@@ -214,8 +214,8 @@ fn node_starts_traces_for_batches_and_mqtt_reports() {
     device.receive_publish();
     assert_eq!(traced(&node.twind, 1, "PATCH", "twins/lamp", json!({"desired": {"on": true}})), 200);
     device.receive_publish();
-    // The node handles a device's packets in order, so once this call returns, it has received the device's PUBACK for
-    // the desired change.
+    // The node handles a device's packets in order, so once this call returns, the node has received the device's
+    // PUBACK for the desired change.
     device.unsubscribe("twins/lamp/desired");
 
     put(&node.twind, "sites/store", json!({"enrolment": "open"}));

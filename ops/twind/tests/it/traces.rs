@@ -56,7 +56,7 @@ fn named<'a>(spans: &'a [Span], name: &str) -> Vec<&'a Span> {
 fn one_trace_covers_gateway_batch_grain_and_commit() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
-    // The gateway decides what is traced.
+    // With a ratio of 0 the node samples no trace of its own, so the gateway decides what is traced.
     let node = Twind::start_with(dir.path(), &["--otlp-endpoint", &url, "--trace-ratio", "0"]);
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     simulator.recording("s.csv", "timestamp,value\nt1,1\nt2,2\nt3,3\n");

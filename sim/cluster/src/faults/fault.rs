@@ -5,20 +5,20 @@ use clap::ValueEnum;
 use super::schedule::Injection;
 use super::{impatience, machines, network, operator};
 
-/// A kind of fault. Each hits a node or a box, and ends by itself.
+/// A kind of fault. Each fault affects a node or a box, and ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
     /// Packets are lost, duplicated and reordered.
     Loss,
-    /// Packets take up to 300 ms.
+    /// Packets are delayed by up to 300 ms.
     Delay,
-    /// The line carries as little as 32 kbit/s.
+    /// A machine's bandwidth is limited to as little as 32 kbit/s.
     ThinLine,
-    /// A machine is cut off from all others.
+    /// A machine is partitioned from all others.
     Cut,
-    /// A machine cannot send, or cannot receive.
+    /// A machine is partitioned in one direction: it cannot send, or it cannot receive.
     OneWayCut,
-    /// The link between two machines is cut.
+    /// Two machines are partitioned from each other.
     LinkCut,
     /// A firewall drops a box's UDP packets.
     BlockedUdp,
@@ -26,49 +26,50 @@ pub enum Fault {
     ResetStreams,
     /// A box's source address changes.
     ChangedAddress,
-    /// The webhook answers with errors.
+    /// The webhook endpoint responds with HTTP 500.
     WebhookDown,
-    /// A program is killed.
+    /// A process is killed, and later restarted.
     Kill,
-    /// A program is stopped gracefully.
+    /// A process is stopped gracefully, and later restarted.
     Stop,
-    /// A program is paused, and may lose the packets that come meanwhile.
+    /// A process is paused. Packets that arrive during the pause may be lost.
     Pause,
-    /// A machine loses its power.
+    /// A machine loses power.
     PowerCut,
-    /// All nodes lose their power at once.
+    /// All nodes lose power at once.
     Blackout,
-    /// Syncs take up to 300 ms.
+    /// Disk syncs take up to 300 ms.
     SlowDisk,
-    /// Syncs hang.
+    /// Disk syncs hang.
     HangingDisk,
-    /// The disk is full.
+    /// A machine's disk is full.
     FullDisk,
-    /// Writes and syncs fail.
+    /// Disk writes and syncs fail.
     FailingDisk,
-    /// A bit flips in a node's file. The operator then replaces the node.
+    /// A bit flips in one of a node's data files. The operator then replaces the node.
     FlippedBit,
-    /// A node loses its disk, and the operator replaces it.
+    /// A node's disk is wiped, and the operator replaces the node.
     WipedDisk,
-    /// The wall clock jumps, also to 1970.
+    /// A machine's wall clock jumps an hour ahead, an hour back, or to 1970.
     ClockJump,
-    /// The clocks run one per cent fast or slow.
+    /// A machine's clocks run 1% fast or slow.
     ClockDrift,
-    /// The operator moves the leadership to a node.
+    /// The operator transfers leadership to a random node.
     Prefer,
     /// The operator drains a node.
     Drain,
-    /// A further node joins, and is removed again.
+    /// An additional node joins the cluster, and is then removed.
     JoinNode,
-    /// The operator moves a site to another cell, and may take that back.
+    /// The operator moves a site to another cell, and may cancel the move.
     MoveSite,
     /// The operator adds a cell, moves a site there and back, and removes the cell.
     AddCell,
-    /// The operator unpins all sites, and turns balancing on for a while.
+    /// The operator unpins all sites, and temporarily enables balancing between cells.
     Balance,
-    /// Raft refuses one entry, and accepts the following ones.
+    /// A Raft leader refuses one log entry, and accepts the following entries.
     RefusedEntry,
-    /// The operator adds, removes and replaces nodes and cells, without waiting. Such a plan has no workloads.
+    /// The operator adds, removes and replaces nodes and cells without waiting for earlier commands to finish. A run
+    /// with this fault has no workloads.
     Impatience,
 }
 

@@ -31,7 +31,7 @@ const CELLS: [&str; 4] = ["east", "west", "auto-8", "auto-9"];
 
 /// Whether this run loses nodes permanently.
 static LOSES_NODES: AtomicBool = AtomicBool::new(false);
-/// The nodes that were lost. They are brought back only if `doctor` offers no other remedy.
+/// The nodes that were lost. They are restarted only if `doctor` offers no other remedy.
 static LOST: Mutex<Vec<&'static Machine>> = Mutex::new(Vec::new());
 
 /// Adds nodes and cells, injects the plan's faults, checks the laws, and shrinks the cluster again.
@@ -43,7 +43,8 @@ pub(crate) fn run_impatiently(world: &'static World) {
     world.await_health();
     for (cell, near) in CELLS.iter().zip(["n1", "n4"]) {
         retry("adding a cell", || match world.office.attempt("POST", "cells", json!({"name": cell, "near": near})) {
-            // An earlier attempt added the cell, and the controller moved the leader while that attempt was waiting.
+            // An earlier attempt added the cell, but returned an error because the controller moved the leader while
+            // the request was pending.
             Err(error) if error.to_string().contains("already exists") => Ok(Value::Null),
             result => result,
         });

@@ -60,7 +60,7 @@ pub(super) fn pause(injection: &Injection) {
     }
 }
 
-/// Runs `fault`, unless the machine's disk already has a fault or the plan plants `Bug::LyingDisk`.
+/// Runs `fault`, unless the machine's disk already has a fault or the plan injects `Bug::LyingDisk`.
 pub(super) fn claim_disk(injection: &Injection, machine: &Machine, fault: impl FnOnce()) {
     let faulty = &injection.shared.faulty_disks;
     if injection.world.plan.bug != Some(Bug::LyingDisk) && !faulty.lock().contains(&machine.host) {

@@ -73,8 +73,8 @@ impl Injection {
 pub(crate) fn inject_randomly(world: &'static World) {
     let shared: &'static Shared = Box::leak(Box::default());
     let end = now() + Duration::from_secs(world.plan.seconds);
-    // Varies the maximum fault duration between runs: short faults leave the cluster time to work between them, and
-    // long faults overlap.
+    // Varies the maximum fault duration between runs: short faults leave the cluster time to make progress between
+    // faults, and long faults overlap.
     let usual_max = FAULT_DURATION_MAX / pick(&[1, 2, 4]);
 
     let mut running = Vec::new();
@@ -92,7 +92,7 @@ pub(crate) fn inject_randomly(world: &'static World) {
 
         let fault =
             if world.plan.is_impatient() && random_bool(0.5) { Fault::Impatience } else { pick(&world.plan.faults) };
-        // A pause does most harm if it outlasts an election.
+        // Pauses always get the full maximum duration, because a pause does most harm if it outlasts an election.
         let usual_max = if fault == Fault::Pause { FAULT_DURATION_MAX } else { usual_max };
         let longest = if random_ratio(1, LONG_FAULT_ONE_IN) { 4 * FAULT_DURATION_MAX } else { usual_max };
         let duration = random_range(Duration::ZERO..longest).min(end.saturating_sub(now()));
@@ -118,7 +118,8 @@ fn await_event() -> Option<Host> {
     None
 }
 
-/// Chooses the machine for a fault. Favours `aimed`, the host of the rare event, and otherwise nodes over boxes.
+/// Chooses the machine for a fault. Favours `aimed`, the host of a recent rare event. Otherwise favours nodes over
+/// boxes.
 fn choose_target(world: &World, aimed: Option<Host>) -> &'static Machine {
     let machines = world.machines();
     match machines.iter().find(|machine| Some(machine.host) == aimed) {

@@ -9,24 +9,24 @@ use crate::limits::FAULT_SECONDS;
 use crate::plan::{Bug, Plan, name, names};
 use crate::workloads::Workload;
 
-/// Runs nodes, gateways and agents under simulated faults, one seed on each core at a time. Exits with 1 if a check
+/// Runs nodes, gateways and agents under simulated faults, one seed per CPU core in parallel. Exits with 1 if a check
 /// fails.
 #[derive(Debug, Parser)]
 #[command(name = "twin-simulate")]
 pub(super) struct Cli {
-    /// The first seed [default: a random one]
+    /// The first seed to run [default: random]
     #[arg(long)]
     pub(super) seed: Option<u64>,
-    /// The number of seeds [default: 1 with --seed, otherwise 10]
+    /// The number of seeds to run [default: 1 with --seed, otherwise 10]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seeds: Option<u64>,
-    /// Start seeds for this many real minutes, in place of --seeds.
+    /// Keep starting new seeds for this many minutes of real time, instead of running a fixed number of --seeds.
     #[arg(long, conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(super) minutes: Option<u64>,
-    /// Run each seed twice, and fail if trace, log or files differ.
+    /// Run each seed twice to check determinism, and fail if the traces, logs or files of the two runs differ.
     #[arg(long)]
     pub(super) twice: bool,
-    /// Start no further seed after a failure.
+    /// Stop starting new seeds after the first failure.
     #[arg(long)]
     pub(super) fail_fast: bool,
     /// Write each seed's log to SEED.log in this folder.
@@ -36,19 +36,19 @@ pub(super) struct Cli {
     pub(super) choices: Choices,
 }
 
-/// The parts of a plan that are not left to the seed.
+/// Settings that override the plan that each seed generates at random.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Choices {
-    /// The simulated duration of the faults.
+    /// How long faults are injected, in simulated seconds.
     #[arg(long, default_value_t = FAULT_SECONDS, value_parser = clap::value_parser!(u64).range(0..=180))]
     seconds: u64,
-    /// The workloads, separated by commas [default: each seed draws some]
+    /// The workloads to run, separated by commas [default: a random subset for each seed]
     #[arg(long, value_delimiter = ',')]
     workloads: Vec<Workload>,
-    /// The kinds of fault, separated by commas [default: each seed draws some]
+    /// The kinds of fault to inject, separated by commas [default: a random subset for each seed]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// Plant a bug, to see the checks find it.
+    /// Inject a deliberate bug, to verify that the checks detect it.
     #[arg(long, value_name = "BUG")]
     pub(super) plant: Option<Bug>,
 }

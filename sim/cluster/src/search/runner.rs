@@ -18,7 +18,7 @@ use super::summary::Summary;
 use crate::limits::COVERAGE_SEEDS;
 use crate::run::REPORT_FILE;
 
-/// The exit code after a signal, the same that shells use for Ctrl-C.
+/// The exit code after SIGINT or SIGTERM. Shells use the same code for Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
@@ -113,7 +113,7 @@ fn watch_signals() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns a seed's report, with its simulated and its real duration.
+/// Runs one seed, and returns its report, its simulated duration and its real duration.
 fn run_seed(cli: &Cli, seed: u64) -> anyhow::Result<(Report, Duration, Duration)> {
     let launch = Launch { arguments: cli.choices.flags() };
     let outcome = launch.run(seed).context("cannot start a simulation")?;

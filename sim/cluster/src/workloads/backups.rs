@@ -58,8 +58,8 @@ pub fn back_up(world: &World) {
     BACKUPS.lock().push((retry("taking a backup", || download(&world.office)), Vec::new()));
 }
 
-/// Destroys all nodes, restores the remaining backup as `n1`, and lets the boxes connect to it. Does nothing without a
-/// backup.
+/// Destroys all nodes, restores the remaining backup as `n1`, and lets the boxes connect to that node. Does nothing if
+/// there is no backup.
 pub(crate) fn restore_in_place(world: &World) {
     let Some((backup, checks)) = BACKUPS.lock().pop() else { return };
     note("all nodes are lost, and n1 is restored");

@@ -30,7 +30,7 @@ pub fn start_agent(world: &World, store: &str, name: &str) -> Agent {
             format!("--credentials={}", file.display()),
             format!("--state-dir={}", machine.folder().display()),
             "--content-listen=".to_owned(),
-            // The simulated machine has no interfaces to list.
+            // Disables the LAN listener, because the simulated machine has no network interfaces to list.
             "--lan=".to_owned(),
         ];
         twin_agent::run(flags.into(), RunnerCommand::on_thread(), stop.cancelled_owned()).await

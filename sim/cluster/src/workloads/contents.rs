@@ -14,7 +14,7 @@ use super::boxes::start_agent;
 use crate::faults::DISK_WIPED;
 use crate::world::World;
 
-/// The largest upload has two chunks of 256 KiB.
+/// Maximum size of an upload. An upload of this size spans two 256 KiB chunks.
 const CONTENT_BYTES_MAX: usize = 300_000;
 
 /// The hashes of the acknowledged uploads.

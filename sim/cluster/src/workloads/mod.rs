@@ -1,5 +1,5 @@
-//! The workloads of a simulation. Sets the sizes of the workloads from `twin-workloads` and provides their boxes, and
-//! adds two workloads that need the simulated disks.
+//! The workloads of a simulation. This module sizes the workloads from `twin-workloads`, provides the boxes that they
+//! run on, and adds two workloads that need the simulated disks.
 
 mod backups;
 mod boxes;

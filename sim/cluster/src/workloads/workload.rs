@@ -17,30 +17,33 @@ use super::{backups, boxes, contents};
 use crate::faults::Fault;
 use crate::world::{Machine, Node, World};
 
-/// A kind of load, with its checks.
+/// A kind of client load, with the checks that verify its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
-    /// Devices count through the SDK, for an observer, rules with a webhook, policies, and behaviours.
+    /// Devices report increasing counters through the gateway SDK. The reports feed an observer, rules with a webhook,
+    /// policies and behaviours.
     Counters,
-    /// A device counts through MQTT.
+    /// A device reports an increasing counter over MQTT.
     Mqtt,
-    /// Writers and readers share a twin, through every node.
+    /// Clients write and read one twin through every node. The operations must be linearizable.
     Register,
     /// Transactions move money between twins.
     Transfers,
     /// Behaviours send numbered messages within and between sites.
     Messages,
-    /// A counter is called through every node and a gateway, with retries.
+    /// Clients call a behaviour that implements a counter, through every node and through a gateway, with retries.
     Calls,
-    /// An agent takes edits, runs a store rule, and serves a counting device and one that dies.
+    /// An agent accepts local edits, runs a store rule, and serves two devices: one reports a counter, and the other
+    /// stops responding.
     Offline,
-    /// Devices are replaced and moved, and one id is created in two sites at once.
+    /// Devices are replaced and moved between sites, and two sites create the same twin id concurrently.
     Swaps,
     /// Changes run in waves, halt, and are reverted.
     Changes,
-    /// Contents are uploaded, and fetched by an agent.
+    /// Content is uploaded, and then downloaded by an agent.
     Contents,
-    /// Chillers get warm, under faulty probes, careless edits and a failing mail server.
+    /// Chillers get too warm, which must be detected despite faulty probes, mistakes in definitions and a failing mail
+    /// server.
     Coverage,
     /// Backups are taken under load, restored, and checked by the other workloads.
     Backups,
@@ -63,7 +66,7 @@ impl Workload {
             Self::Calls => {
                 let store = pick(&testbed.stores);
                 // A clock jump expires idempotency keys, which makes retries unsafe. The SDK always retries, so the
-                // till then does not run.
+                // till, which calls through the SDK, runs only in plans without clock jumps.
                 let may_retry = !world.plan.faults.contains(&Fault::ClockJump);
                 let counter = CalledCounter::start(testbed, &store, may_retry);
                 if may_retry {

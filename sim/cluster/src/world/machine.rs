@@ -20,8 +20,8 @@ pub struct Machine {
     pub host: Host,
     program: Program,
     state: Mutex<State>,
-    /// Whether a current fault permits the program to exit with an error, such as a failing, full or damaged disk, or
-    /// the node's removal.
+    /// Whether a current fault (a failing, full or damaged disk, or the node's removal) permits the program to exit
+    /// with an error.
     has_bad_disk: AtomicBool,
     /// Whether the running program may exit with an error, because it has run on a bad disk or is being removed.
     may_fail: AtomicBool,

@@ -127,7 +127,7 @@ fn options(
     options.cluster.controller_speedup = plan.controller_speedup;
 
     if plan.small_budgets {
-        // Room for about 50 grains, and for as many packed twins while few rows are dirty.
+        // Enough memory for about 50 grains, and for about 50 packed twins as long as few rows are dirty.
         options.set_memory(314 << 10);
         options.state_cache_bytes = 256 << 10;
         options.dirty_bytes_max = 256 << 10;

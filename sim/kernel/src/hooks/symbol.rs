@@ -1,4 +1,5 @@
-//! Support for `#[intercept]`: the C library's own functions, and its convention for errors.
+//! Support for `#[intercept]`: looks up the C library's real functions, and converts to and from its `errno`
+//! convention.
 
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicPtr, Ordering};

@@ -15,7 +15,7 @@ pub(super) fn read_clock(clock: clockid_t) -> u64 {
         let now = kernel.now;
         match clock {
             libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => kernel.host().clock.wall(now),
-            // Computation takes no time.
+            // CPU time is always zero, because computation takes no simulated time.
             libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID => 0,
             _ => kernel.host().clock.monotonic(now),
         }

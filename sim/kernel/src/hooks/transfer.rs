@@ -1,4 +1,4 @@
-//! Reading and writing.
+//! Hooks for reading from and writing to descriptors.
 
 use std::os::fd::RawFd;
 

@@ -1,4 +1,4 @@
-//! Links between hosts: when a packet arrives, if at all.
+//! Links between hosts, which determine whether and when a packet arrives.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use super::Network;
 use crate::host::Host;
 use crate::limits::{LAN_DELAY, LINK_QUEUE_MAX, LOOPBACK_DELAY, REORDERING_MAX, SECOND};
 
-/// The behaviour of one direction between two hosts. The default is a healthy LAN.
+/// The behaviour of the link from one host to another, in that direction only. The default is a healthy LAN.
 ///
-/// Loss, duplication and reordering are probabilities, and affect only UDP: TCP would hide them.
+/// Loss, duplication and reordering are probabilities. They affect only UDP, because TCP would hide them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Link {
     /// The minimum one-way delay. Jitter adds up to 50% more.
@@ -21,9 +21,9 @@ pub struct Link {
     pub duplication: f64,
     /// The probability that a datagram is delayed, so that later datagrams can overtake it.
     pub reordering: f64,
-    /// All datagrams are dropped, as by a firewall.
+    /// Whether all datagrams are dropped, as by a firewall.
     pub blocks_udp: bool,
-    /// Nothing passes. TCP stalls in both directions.
+    /// Whether the link drops all traffic. TCP connections then stall in both directions.
     pub is_cut: bool,
 }
 

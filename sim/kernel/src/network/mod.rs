@@ -17,5 +17,5 @@ pub use link::Link;
 pub(crate) use network::Network;
 pub(crate) use socket::{Kind, SocketId};
 
-/// The result of a system call, with its `errno`.
+/// The result of a system call. The error is an `errno` value.
 pub(crate) type Checked<T> = Result<T, libc::c_int>;

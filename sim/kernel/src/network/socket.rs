@@ -142,7 +142,7 @@ impl Network {
         }
     }
 
-    /// Sends or writes bytes, and returns how many were taken.
+    /// Sends or writes bytes, and returns the number of bytes accepted.
     pub(crate) fn send(&mut self, id: SocketId, bytes: &[u8], to: Option<&Address>) -> Checked<usize> {
         match &mut self.sockets[id].kind {
             Kind::Datagram(_) => self.send_datagram(id, bytes, to),

@@ -127,7 +127,7 @@ impl Network {
         } else if aborts || has_unread {
             self.abort(id);
         } else {
-            // Fails only for an unconnected stream, which has no peer to notify.
+            // The error is ignored: `shutdown` fails only for an unconnected stream, which has no peer to notify.
             let _ = self.shutdown(id, libc::SHUT_WR);
         }
     }

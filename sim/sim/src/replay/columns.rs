@@ -17,7 +17,7 @@ use super::row::fnv1a;
 /// The name of the timestamp column, which is reported as unparsed text.
 pub const TIMESTAMP: &str = "timestamp";
 
-/// The header of a recording: names of properties, one of them [`TIMESTAMP`].
+/// The header of a recording: the property name of each column. One column is [`TIMESTAMP`].
 #[derive(Clone, Debug)]
 pub(crate) struct RecordingColumns {
     names: Vec<Box<str>>,
@@ -162,8 +162,8 @@ fn timestamp_in(header: &StringRecord) -> Option<usize> {
     header.iter().position(|name| name.trim() == TIMESTAMP).or_else(|| header.iter().position(is_alike))
 }
 
-/// Undoes the header's capitalisation style, which the timestamp column reveals. So a recording that was saved again
-/// with `Timestamp,Speed` or `TIMESTAMP,SPEED` still reports the property `speed`.
+/// Lowercases a column name if the timestamp column's name shows that the whole header was capitalised. A recording
+/// that was saved again with `Timestamp,Speed` or `TIMESTAMP,SPEED` thus still reports the property `speed`.
 fn small(name: &str, timestamp: &str) -> String {
     let mut letters = name.chars();
     let is_small = |text: &str| text.contains(char::is_lowercase);
@@ -214,8 +214,8 @@ fn is_padded(cell: &str) -> bool {
     cell.len() > 1 && cell.starts_with('0') && cell.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Is the cell an id rather than a quantity? Ids have leading zeros, too many digits, or hexadecimal digits that
-/// resemble an exponent. `1e3` is a number.
+/// Returns true if the cell is an id rather than a quantity: it has leading zeros or too many digits, or is a
+/// hexadecimal string that resembles exponent notation. `1e3` counts as a quantity.
 pub(super) fn is_id(cell: &str) -> bool {
     let all_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((mantissa, exponent)) = cell.split_once(['e', 'E']) {

@@ -40,10 +40,10 @@ pub enum ReplayError {
         /// Description of the disk error.
         message: String,
     },
-    /// The node refuses this gateway, and an operator must intervene.
+    /// The node refused this gateway's session, and an operator must intervene.
     #[error("the node refused this gateway ({code}): {message}")]
     GatewayRefused {
-        /// Stable code.
+        /// The stable error code of the refusal.
         code: String,
         /// Human-readable description.
         message: String,

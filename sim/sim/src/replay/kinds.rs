@@ -27,8 +27,8 @@ struct ColumnCellStats {
     /// The counts of non-numeric and of numeric cells.
     words: u64,
     numbers: u64,
-    /// The count of numbers in accounting notation, such as `(2)`. Such cells may be references rather than negative
-    /// numbers.
+    /// The count of numbers in accounting notation, such as `(2)`. Such cells may be reference numbers rather than
+    /// negative amounts.
     of_accounts: u64,
     /// The column contains digit strings that are ids rather than quantities.
     has_ids: bool,
@@ -98,8 +98,8 @@ impl ColumnKindEvidence {
 }
 
 impl ColumnCellStats {
-    /// Do numbers outnumber words? The words are then treated as mistakes and refused, instead of turning the whole
-    /// column into text.
+    /// Returns true if numeric cells outnumber text cells. The text cells are then refused as mistakes, instead of
+    /// turning the whole column into text.
     fn has_stray_words(&self) -> bool {
         self.numbers > self.words
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use twin_table_file::DecimalSeparator;
 
-/// Maximum number of numeric fields examined in a timestamp. No format has more before its time zone.
+/// Maximum number of numeric fields examined in a timestamp. No timestamp format has more fields before its time zone.
 const NUMBERS_MAX: usize = 8;
 
 /// Compares the timestamps of a recording's rows, in any format.

@@ -14,7 +14,7 @@ use super::row::Row;
 
 /// The version of a complete row, that is, a row that ends with a line terminator.
 const WHOLE: u8 = u8::MAX;
-/// The width of the mark, in bits.
+/// The width of the mark (content hash), in bits.
 const MARK_BITS: u32 = 24;
 /// Maximum number of rows in a recording: the most that a position can count.
 pub(super) const ROWS_MAX: u64 = u32::MAX as u64;
@@ -62,7 +62,7 @@ impl ReplayPosition {
         self.rows << 32 | u64::from(self.version) << MARK_BITS | u64::from(self.mark)
     }
 
-    /// Does the position match content with this mark?
+    /// Returns true if the position's stored mark (content hash) matches `mark`.
     pub(super) fn is_of(self, mark: u64) -> bool {
         self.mark == short(mark)
     }

@@ -10,7 +10,7 @@ use crate::limits::{CATCH_UP_MAX, RATE_MAX};
 pub enum Rate {
     /// As fast as the outbox and the node accept rows.
     Max,
-    /// This many rows per second.
+    /// A fixed rate, in rows per second.
     RowsPerSecond(f64),
 }
 
@@ -44,7 +44,7 @@ impl std::fmt::Display for Rate {
 #[derive(Clone, Debug)]
 pub(crate) struct RowPacer {
     rate: Rate,
-    /// Rows due and not yet taken, fractions included.
+    /// The number of rows that are due but not yet reported, including any fraction.
     due: f64,
     at: Duration,
 }

@@ -24,7 +24,8 @@ pub struct Recording {
     renamed_columns: Vec<(String, String)>,
     /// The parse error of the file's unterminated last line, if that line is deferred to the next run.
     left: Option<String>,
-    /// The marks (content hashes) of the recording's prefixes: element `n` covers the header and the first `n` rows.
+    /// The marks (content hashes) of the recording's prefixes, up to `BEGINNING_ROWS_MAX` rows: element `n` covers the
+    /// header and the first `n` rows.
     beginnings: Vec<u64>,
     /// See [`super::columns::RecordingColumns::first_mark`].
     first_mark: Option<u64>,
@@ -123,9 +124,9 @@ impl Recording {
         self.left.as_deref()
     }
 
-    /// The recording's possible source names, one for each prefix of its rows, with the longest prefix last. A name
-    /// consists of the device id and the prefix's length and mark. Any of them may be in use, since the recording may
-    /// have been shorter when it was named.
+    /// The recording's possible source names, one for each prefix of up to `BEGINNING_ROWS_MAX` rows, with the longest
+    /// prefix last. A name consists of the device id and the prefix's length and mark. The outbox may use any of these
+    /// names, since the recording may have been shorter when it was named.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         self.beginnings.iter().enumerate().map(|(rows, mark)| format!("{}#{rows}-{mark:016x}", self.device))
     }

@@ -85,7 +85,7 @@ pub enum Wrong {
         /// Cells in the header.
         expected: usize,
     },
-    /// Another error of the CSV reader.
+    /// Any other error from the CSV reader.
     #[error("line {line}: invalid CSV: {message}")]
     Csv {
         /// The line.
@@ -110,7 +110,7 @@ pub enum Wrong {
     Column {
         /// The column.
         name: String,
-        /// The rule that it breaks.
+        /// The document rule that the column name breaks.
         rule: RuleViolation,
     },
     /// A column with a reserved name.
@@ -164,7 +164,7 @@ pub enum Wrong {
     Row {
         /// The line.
         line: u64,
-        /// The rule that it breaks.
+        /// The document rule that the row breaks.
         rule: RuleViolation,
     },
     /// The file has fewer rows than were already reported from it, or from another recording with the same first rows.
@@ -193,8 +193,8 @@ pub enum Wrong {
 }
 
 impl Wrong {
-    /// Returns true if the fault concerns a single row. If that row is torn (unterminated), the fault may disappear
-    /// once the row is complete.
+    /// Returns true if the fault may be caused by a torn (unterminated) row, and so may disappear once the row is
+    /// complete.
     pub(crate) fn is_of_a_row(&self) -> bool {
         matches!(
             self,

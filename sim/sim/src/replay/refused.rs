@@ -73,7 +73,8 @@ impl Refused {
             *reasons.entry(reason).or_insert(0) += rows;
         }
 
-        // A letter that is still in the outbox counts as unhandled: its record is written before the letter is removed.
+        // A letter that is still in the outbox counts as unhandled even if it is recorded as handled, because that
+        // record is written before the letter is removed.
         let is_there = |number: u64| letters.binary_search_by_key(&number, |(number, _)| *number).is_ok();
         let gone: Vec<(u64, &HandledDeadLetter)> = handled.iter().filter(|(number, _)| !is_there(*number)).collect();
         let discarded: u64 = gone

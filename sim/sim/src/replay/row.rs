@@ -14,9 +14,9 @@ pub struct Row {
     pub number: u64,
     /// The line of the file on which the row begins.
     pub line: u64,
-    /// The properties: a merge patch of `reported`.
+    /// The row's properties, as a merge patch of the twin's `reported` section.
     pub reported: Value,
-    /// The hash of all rows up to this one, which identifies them in later runs.
+    /// The hash of all rows up to and including this row. Later runs use it to recognise these rows.
     pub(super) mark: u64,
     /// The row is the last one and has no line end: the recorder may still be writing it.
     pub(super) is_torn: bool,
@@ -45,8 +45,8 @@ fn step(hash: u64, byte: u8) -> u64 {
     (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
 }
 
-/// Yields a mark for each prefix of the row's text, continuing from the mark `before`. A row that was reported while
-/// torn matches one of these marks.
+/// Yields a mark (content hash) for each prefix of the row's text, continuing from the mark `before`. If the row was
+/// reported while it was still incomplete, the stored mark is one of these marks.
 pub(super) fn marks_of_text(before: u64, record: &StringRecord) -> impl Iterator<Item = u64> {
     let cells = record.iter().enumerate();
     let bytes = cells.flat_map(|(index, cell)| (index > 0).then_some(END).into_iter().chain(cell.bytes()));

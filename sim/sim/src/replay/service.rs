@@ -137,8 +137,8 @@ impl Replay {
     }
 }
 
-/// Durably attributes all further dead letters to the recordings in `sources`, before any of their rows is reported.
-/// Drains the outbox first, so that the dead letters of other recordings' rows are not misattributed.
+/// Durably attributes all further dead letters to the recordings in `sources`. Must run before any of their rows is
+/// reported. Drains the outbox first, so that the dead letters of other recordings are not misattributed.
 async fn open_spans(
     spans: &mut DeadLetterSpans,
     gateway: &Gateway,

@@ -2,7 +2,8 @@
 //! state folder, so the folder also stores which span of letters belongs to which recording.
 //!
 //! **Invariant:** a recording's span begins before its first row is in the outbox, and after the node has settled every
-//! row of earlier recordings. Letters are created, dropped and counted in the same order, so two numbers define a span.
+//! row of earlier recordings. Letters are created, dropped and counted in the same order, so a start and an end letter
+//! number define a span.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -88,8 +89,8 @@ impl DeadLetterSpans {
             // If no row was reported during the last span, reopen it: other recordings may have produced letters since
             // it began.
             Some(last) => last.source != begin.source || last.from_row == done,
-            // If a release that stored no spans started this replay, no span is opened. The origin of the letters is
-            // then unknown, so they are attributed to this recording.
+            // The device has no spans. If its recording is partly reported, an older release began the replay, so open
+            // no span: the existing letters are of unknown origin, and are attributed to this recording.
             None => begin.done.is_none(),
         }
     }
@@ -125,7 +126,7 @@ impl DeadLetterSpans {
     }
 }
 
-/// How many numbers below `end` are in any of the ranges.
+/// Counts the numbers below `end` that lie in at least one of `ranges`.
 pub(super) fn count_below(mut ranges: Vec<Range<u64>>, end: u64) -> u64 {
     ranges.sort_by_key(|range| range.start);
     let mut count = 0;

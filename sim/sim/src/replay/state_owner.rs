@@ -59,6 +59,8 @@ pub enum StateError {
     },
 }
 
+/// The gateway that owns a state folder.
+///
 /// **Invariant:** the owner is not identified by anything that can be rotated, such as the CA or a gateway's key. The
 /// product key is generated once in a cluster's lifetime, and is part of its backups.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! A pass over a whole recording to detect its format: the kinds of its columns, and the direction of its rows.
+//! Scans a whole recording to detect its format: the kinds of its columns, and whether its oldest or newest row comes
+//! first.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -39,7 +39,8 @@ impl Kind {
 /// A device's response to a desired change, after its delay.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum DesiredChangeResponse {
-    /// The device reports the values that it now shows. The change counts as applied where they match.
+    /// The device reports the values that it now shows. Each desired property counts as applied if the reported value
+    /// matches it.
     Shows(Value),
     /// The device acknowledges the version.
     Acks(Version),

@@ -26,7 +26,7 @@ struct GatewayDevices {
     next: usize,
     /// The number of measurements that are due, including any fraction.
     due: f64,
-    /// The fraction of due measurements that are reported, from 0 to 1.
+    /// The fraction of due measurements that are reported, from 0 to 1. Fridges always report.
     report_share: f64,
     rng: SmallRng,
 }
@@ -158,7 +158,7 @@ impl SimulatedGateway {
         }
     }
 
-    /// Reports measurements of the next devices, round-robin, in one outbox commit.
+    /// Reports the measurements that are due, in one outbox commit. Devices are chosen round-robin.
     async fn measure(&self, gathered: Duration) -> Result<(), ReportError> {
         let reports = {
             let GatewayDevices { devices, next, due, report_share, rng, .. } = &mut *self.floor.lock();

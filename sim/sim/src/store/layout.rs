@@ -38,9 +38,9 @@ pub struct Placed {
     pub gateway: usize,
 }
 
-/// Lays out a store's devices. Every 20 devices comprise 16 labels, 3 sensors and a screen. Starting with the third
-/// sensor, up to `fridges` sensors are replaced by fridges. The layout is deterministic, so that a store restarted on
-/// its data finds its twins.
+/// Lays out a store's devices. Each group of 20 devices has 16 labels, 3 sensors and a screen. Starting with the third
+/// sensor, up to `fridges` sensors are replaced by fridges. The layout is deterministic, so a restarted store uses the
+/// same twins.
 pub fn layout(prefix: &IdPrefix, devices: usize, fridges: usize, gateways: usize) -> Vec<Placed> {
     let mut counts = [0; 4];
     (0..devices)

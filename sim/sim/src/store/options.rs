@@ -16,13 +16,14 @@ pub struct StoreOptions {
     pub node: String,
     /// The credentials of each gateway, all for one site. Each outbox is in a folder named after its gateway.
     pub gateways: Vec<Credentials>,
-    /// The zero-based indexes of these gateways among all of the store's gateways. The others may run elsewhere.
+    /// The zero-based indexes of `gateways` among all of the store's gateways. The remaining gateways may run in other
+    /// processes.
     pub place: Range<usize>,
     /// The total number of gateways in the store.
     pub of: usize,
     /// The number of devices in the whole store, spread evenly over its gateways.
     pub devices: usize,
-    /// How many of the devices are fridges. A store with few devices has fewer: see [`super::layout()`].
+    /// The maximum number of devices that are fridges. A small store may get fewer fridges: see [`super::layout()`].
     pub fridges: usize,
     /// The prefix of the devices' twin ids.
     pub id_prefix: IdPrefix,

@@ -1,4 +1,4 @@
-//! Creates a site's gateways through the REST API. Their credentials are returned only once, so they are saved.
+//! Creates a site's gateways through the REST API, and saves their credentials, which the API returns only once.
 
 use std::path::Path;
 use std::time::Duration;

@@ -84,7 +84,7 @@ fn a_column_is_either_text_or_numeric() {
             json!({"timestamp": "2", "address": "26001234", "firmware": "1e3", "temperature": 21.6}),
         ]
     );
-    // Parentheses mean negative numbers in accounting, but may also be references.
+    // Parentheses mark negative numbers in accounting notation, but may also enclose reference numbers.
     let accounts = rows(&folder.file("a.csv", "timestamp,v,w\n1,(1.5),(1)\n2,3,(2)\n3,4-,\n"));
     let of = |column: &str| accounts.iter().map(|row| row.get(column).cloned()).collect::<Vec<_>>();
     assert_eq!(of("v"), [Some(json!(-1.5)), Some(json!(3)), Some(json!(-4))]);

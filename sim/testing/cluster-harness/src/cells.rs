@@ -42,7 +42,8 @@ pub async fn parts(three: &Three, name: &str) -> Vec<CellHandle> {
     until("each node takes part in the cell", parts).await
 }
 
-/// Adds a cell near the node `near`, and returns its replicas. Tolerates a response lost to a leader change.
+/// Adds a cell led by the node at index `near`, and returns the cell's replicas. Succeeds even if the response is lost
+/// during a leader change.
 pub async fn add_cell(three: &Three, name: &str, near: usize) -> Vec<CellHandle> {
     let begun = std::time::Instant::now();
     loop {

@@ -15,7 +15,8 @@ pub fn id(text: &str) -> ChangeId {
     ChangeId::new(text).unwrap()
 }
 
-/// A plan of one wave, without a rule, that patches the desired properties of matching twins.
+/// A change plan that patches the desired properties of all twins matching `condition` in a single wave, without
+/// conditions for advancing or halting.
 pub fn plan(condition: &str, desired: &str) -> ChangePlan {
     ChangePlan {
         targets: ChangeTargets::Where(condition.to_owned()),

@@ -18,7 +18,7 @@ use crate::world::{document, twin};
 pub struct Cells {
     /// The replicas of the first cell.
     pub first: Vec<CellHandle>,
-    /// The replicas of the further cell.
+    /// The replicas of the second cell, which is named `berlin`.
     pub berlin: Vec<CellHandle>,
 }
 
@@ -110,7 +110,7 @@ impl Cells {
         }
     }
 
-    /// Sets a twin's desired `v`.
+    /// Sets a twin's desired property `v` to `value`.
     pub async fn set(&self, site: &SiteId, id: &str, value: i64) {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
         let put = || TwinCommand::Put {

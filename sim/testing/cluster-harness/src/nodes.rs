@@ -91,7 +91,7 @@ impl Member {
         Self::start_with(features(), clock, disk, directory, name, peers).await
     }
 
-    /// As [`Self::start_by`], with these features.
+    /// Like [`Self::start_by`], but runs the given `features`.
     pub async fn start_with(
         features: Features,
         clock: Arc<dyn Clock>,
@@ -228,7 +228,7 @@ impl Member {
         (Self::start_by(clock, disk, directory, name, options).await, joined)
     }
 
-    /// Puts a twin whose desired `v` has this value.
+    /// Puts a twin whose desired property `v` is `value`.
     pub async fn put(&self, id: &str, value: impl Display) -> Result<CommandAnswer, Refusal> {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
         let command =
@@ -237,7 +237,8 @@ impl Member {
     }
 }
 
-/// Generates pairs of a twin id prefixed with `name` and a JSON value, until the values' total size exceeds `bytes`.
+/// Generates (twin id, JSON value) pairs until the total size of the values exceeds `bytes`. Each id starts with
+/// `name`.
 pub fn more_than(bytes: u64, name: &str) -> Vec<(String, String)> {
     let mut twins = Vec::new();
     let mut written = 0;
@@ -283,7 +284,7 @@ pub async fn prefer(nodes: &[Member], at: usize) {
             return;
         }
         assert!(begun.elapsed() < PATIENCE, "it never leads");
-        // Refused while the target node is lagging.
+        // The request is refused while the target node has replication lag; the loop retries it.
         let _ = nodes[active].cluster.registry().prefer_node(&format!("n{}", at + 1)).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -342,7 +343,7 @@ impl Three {
         }
     }
 
-    /// Reads a twin's value at whichever node is active.
+    /// Reads a twin's desired property `v` from the active node.
     pub async fn read(&self, id: &str) -> Option<Value> {
         value(Ok(surely(async || self.nodes[self.active(|_| true).await].read(id).await).await))
     }
@@ -382,8 +383,8 @@ impl Member {
         self.cluster.call(&twin(id), TwinCommand::Read, 10).await
     }
 
-    /// Puts a twin on a cluster's only voter, retrying until it succeeds. With several voters the leader may change, so
-    /// use [`Three::put`].
+    /// Puts a twin through this node, retrying until the write succeeds. This node must be the cluster's only voter.
+    /// With several voters the leader may change, so use [`Three::put`].
     pub async fn put_surely(&self, id: &str, value: impl Display + Copy) {
         let begun = Instant::now();
         while let Err(refusal) = self.put(id, value).await {

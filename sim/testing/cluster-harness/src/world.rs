@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// Submits a command as a session does.
+    /// Submits a command the way a gateway session does, and waits for the answer.
     pub async fn submit(&self, id: &str, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.cluster.submit(&twin(id), command, 100, ReplyHandle::once(move |answer| sender.send(answer).unwrap()));
@@ -117,7 +117,7 @@ impl World {
     }
 }
 
-/// The features that test nodes run, unless a test gives others.
+/// The features that test nodes run, unless a test specifies its own.
 pub fn features() -> Features {
     Features::default().with::<Changes>().with::<Automation>().with::<Contents>().with::<ContentDelivery>()
 }
@@ -172,7 +172,7 @@ pub fn sender(gateway: &str) -> MessageSender {
     }
 }
 
-/// The command that reports `value`.
+/// The command that sets the reported property `value`, in a message with sequence number `number`.
 pub fn report(sender: &MessageSender, number: u64, value: u64) -> TwinCommand {
     TwinCommand::State {
         sender: sender.clone(),
@@ -182,7 +182,7 @@ pub fn report(sender: &MessageSender, number: u64, value: u64) -> TwinCommand {
     }
 }
 
-/// A twin's reported `value`.
+/// Returns the twin's reported property `value`.
 pub fn reported(document: &TwinDocument) -> Option<&Value> {
     document.reported.as_object().unwrap().get("value")
 }

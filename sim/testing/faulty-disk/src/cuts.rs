@@ -2,8 +2,8 @@
 
 use crate::fate::{PowerCutEffect, SeededRng};
 
-/// The power cuts that a test injects: either at a sample of its disk calls with one effect each, or at every call with
-/// every effect.
+/// The power cuts that a test injects. Either a sample of the disk calls is tested, each with one `PowerCutEffect`, or
+/// every call is tested with every effect.
 #[derive(Clone, Copy, Debug)]
 pub struct PowerCuts {
     /// Seed that selects the sample. Include it in failure messages.

@@ -71,7 +71,7 @@ impl FaultyDisk {
         Ok((Box::new(OpenFile { disk: self.clone(), name: name.to_owned(), allocates: false, life }), is_new))
     }
 
-    /// Opens a file that takes its disk space when its length is set, not when it is written.
+    /// Opens a preallocated file: its disk space is allocated when its length is set, not when data is written.
     pub fn open_allocated(&self, name: &str) -> io::Result<(Box<dyn StorageBackend>, bool)> {
         let (_, is_new) = self.open(name)?;
         let life = self.0.lock().life;
@@ -94,7 +94,8 @@ impl FaultyDisk {
         self.0.lock().calls
     }
 
-    /// Schedules a power cut at the call with this zero-based index. That call fails, but a write may still be torn.
+    /// Schedules a power cut at the disk call with this zero-based index. That call fails, but if it is a write, some
+    /// or all of its data may still reach the disk.
     pub fn cut_at(&self, call: u64, fate: PowerCutEffect, seed: u64) {
         self.0.lock().cut = Some((call, fate, SeededRng(seed)));
     }

@@ -4,7 +4,7 @@
 /// double, and the length-prefixed string, array and map markers.
 const LIKELY: [u8; 11] = [0, 0x7f, 0x80, 0x90, 0xc0, 0xc1, 0xcb, 0xd9, 0xdd, 0xdf, 0xff];
 
-/// Deterministic corruption of inputs: some bytes are changed, or one is dropped or repeated.
+/// Corrupts inputs deterministically, by changing, dropping or duplicating a few bytes.
 #[derive(Debug)]
 pub(crate) struct InputMutator {
     state: u64,

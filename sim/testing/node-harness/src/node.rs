@@ -14,7 +14,7 @@ pub async fn start_node(options: NodeOptions) -> Node {
     node
 }
 
-/// A client with the admin token of a node that listens on loopback.
+/// Returns a client that uses the node's admin token. The node must listen on loopback.
 pub fn client_of(node: &Node) -> Client {
     let addr = node.http_url().strip_prefix("http://").unwrap().parse().unwrap();
     Client { addr, token: node.admin_token().to_owned() }

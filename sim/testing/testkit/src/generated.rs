@@ -29,9 +29,11 @@ pub fn markdown(text: &str) -> String {
     escaped
 }
 
-/// Fails unless the first column below `heading` in `docs/folder.md` has exactly the keys that the parsers accept.
+/// Fails unless the first table column below `heading` in `docs/folder.md` lists exactly the keys that the parsers
+/// accept.
 ///
-/// Each pair is a prefix for nested keys, and a parser's error about an unknown key, which lists the valid ones.
+/// Each element of `errors` pairs a key prefix (for nested keys) with a parser's unknown-key error message, from which
+/// the valid keys are extracted.
 #[track_caller]
 pub fn assert_folder_keys(heading: &str, errors: &[(&str, &str)]) {
     let without_value = |key: &str| key.split('=').next().unwrap().to_owned();

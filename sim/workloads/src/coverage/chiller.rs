@@ -23,7 +23,7 @@ const REPEAT_EVERY_POLLS: u32 = 8;
 pub enum Probe {
     /// Sends the true temperature.
     Working,
-    /// Sends nothing, and keeps its connection.
+    /// Sends nothing, but stays connected.
     Dead,
     /// Sends only its battery level.
     Omitting,
@@ -31,8 +31,8 @@ pub enum Probe {
     Garbling,
     /// Sends an error code in place of the temperature.
     Shorted,
-    /// With posted readings, resends the last cold reading after each new reading. On a box, the agent stops serving
-    /// the device instead.
+    /// If readings are posted, resends the last cold reading after each new reading. If they go through an agent, the
+    /// agent stops serving the device instead.
     Odd,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Chiller {
     /// The true temperature. Each excursion beyond a limit uses a distinct value.
     pub(super) celsius: Mutex<f64>,
     pub(super) probe: Mutex<Probe>,
-    /// The last cold message that was posted, or the last values that were polled.
+    /// For posted readings, the last message with a normal temperature. For a polled device, the last polled values.
     remembered: Mutex<Value>,
     polls: AtomicU32,
 }

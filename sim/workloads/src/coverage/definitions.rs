@@ -1,5 +1,5 @@
-//! The chillers' definitions, and mistaken edits of each. Edits that the manual documents as the user's responsibility
-//! are not included.
+//! The chillers' definitions, and the mistaken edits that the workload injects into each definition. Excludes edits
+//! that the manual documents as the user's responsibility.
 
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ impl Definition {
 }
 
 /// Returns all definitions. Chillers named `chiller-w…` have a watch. Chillers named `chiller-r…` have a maximum and a
-/// hand-written rule, as in already released configuration folders.
+/// hand-written rule, as in the configuration folders of earlier releases.
 pub(super) fn all() -> Vec<Definition> {
     let tags = json!({"kind": "chiller", "limit": 8});
     let ruled = json!({"unit": "°C", "min": 2, "max": 8, "maxTag": "limit", "limitRange": [2, 8]});

@@ -25,7 +25,7 @@ pub const SPEEDUP: u32 = 60;
 const SILENCE: Duration = Duration::from_secs(5);
 /// The time allowed for the heartbeat to resume once all cells are responding.
 const RECOVERY: Duration = Duration::from_secs(4);
-/// Number of twins. Each has an open alarm from its creation.
+/// Number of twins. Each twin's alarm opens when the twin is created.
 const TWINS: u32 = 12;
 const MAIL_SINKS: [&str; 2] = ["sinks/mail", "sinks/relay"];
 const COMMANDS: [&str; 6] = ["MAIL", "RCPT TO:<manager-1", "RCPT TO:<manager", "RCPT TO:<area", "RCPT TO:<office", "."];
@@ -94,7 +94,7 @@ impl Routes {
         office.put("roles/area", role(&["area"]));
     }
 
-    /// Names a step that neither its receiver nor the fallback has accepted.
+    /// Describes an escalation step that neither its receiver nor the fallback has accepted, if there is one.
     fn undelivered(&self, twins: &[String]) -> Option<String> {
         let mails = self.mailbox.received();
         let chats = self.chat.received();
@@ -149,7 +149,7 @@ pub fn start(testbed: &'static Testbed, routes: &'static Routes) {
     testbed.repeat(1000, move || routes.disturb(office));
 
     testbed.at_end(move || {
-        // Keep the last faults, or replace them with two new faults, then open one more alarm.
+        // Randomly either keep the current faults or replace them with two new faults. Then open one more alarm.
         if rand::random_bool(0.5) {
             routes.repair(office);
             routes.disturb(office);

@@ -19,7 +19,8 @@ use crate::office::Office;
 const STORE_RULE: &str = "warm";
 const CLUSTER_RULE: &str = "warm-in-cluster";
 const READING_PAUSE_MS_MAX: u64 = 1600;
-/// Minimum time between two firings. After ten firings in a minute, the rule would be held as flapping.
+/// Minimum time between two firings of the store rule. After ten transitions in a minute, the rule would count as
+/// flapping and stay active.
 const FIRING_INTERVAL_MIN: Duration = Duration::from_secs(8);
 
 pub(super) struct Fridge {
@@ -75,8 +76,8 @@ impl Fridge {
         while round.pause(READING_PAUSE_MS_MAX) {
             let is_change = self.fired_at.is_none_or(|at| now() > at + FIRING_INTERVAL_MIN);
             self.is_warm ^= is_change;
-            // A kill may lose an unsaved firing. The box has not shown such a firing yet, and the next reading triggers
-            // it again.
+            // Killing the agent may lose a firing that is not saved yet. The box's twin has not shown such a firing,
+            // and the next reading triggers it again.
             retry("firing a store rule", || self.measure());
             if is_change {
                 self.fired_at = Some(now());
@@ -136,7 +137,8 @@ impl Fridge {
         Ok(())
     }
 
-    /// Checks both rules against a restored cluster: at the last temperature, and across a transition.
+    /// Checks both rules against a restored cluster: first at the current temperature, and then after switching between
+    /// warm and cold.
     pub(super) fn check_restored(&mut self, restored: &Office) {
         for is_warm in [self.is_warm, !self.is_warm] {
             self.is_warm = is_warm;

@@ -44,7 +44,7 @@ pub(super) fn define_filter(office: &Office) {
     office.put("filters/price", filter);
 }
 
-/// Sets the price of all labels by a bulk change, and waits until that has completed.
+/// Sets the price of all labels with a bulk change, and waits until the change has completed.
 pub(super) fn change_all(office: &Office, round: &Round) -> ClusterWrite {
     round.pause(CHANGE_DELAY_MS_MAX);
     let price = valid_price();
@@ -103,7 +103,7 @@ impl Label {
             let to = price(&change["to"]);
             let reason = edit["reason"].as_str().map(str::to_owned);
             judged.push(JudgedEdit { from: price(&change["from"]), to, found: price(&change["cluster"]), reason });
-            // The box remembers its last eight edits.
+            // The box keeps only the twin's last eight settled edits, so it may no longer have this edit.
             let on_box = items(&local["edits"]).iter().find(|own| own["changes"][0]["to"] == to);
             if let Some(own) = on_box.filter(|own| own["state"] != edit["state"] || own["reason"] != edit["reason"]) {
                 violations.push((Violation::WrongOutcome, format!("the box has {own}, and the cell {edit}")));

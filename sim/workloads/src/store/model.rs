@@ -12,8 +12,8 @@ use twin_wires::PartitionKind;
 
 use crate::ledger::check;
 
-/// The lowest price that the cell's filter allows. A box cannot check this bound, since it is a tag, and refuses only
-/// negative prices.
+/// The lowest price that the cell's filter allows. The bound is stored in a tag, which a box cannot read, so a box
+/// refuses only negative prices.
 pub(super) const LOWEST_PRICE: i64 = 1_000_000_000;
 
 /// A way in which a round can fail.
@@ -64,13 +64,14 @@ pub struct LineCut {
     pub during: Range<Duration>,
 }
 
-/// An edit on a box, which was retried with its idempotency key until the box responded.
+/// An edit made on a box. The request was retried with the same idempotency key until the box responded.
 #[derive(Debug)]
 pub(super) struct BoxEdit {
     pub(super) price: i64,
     /// The period from the first request to the response.
     pub(super) during: Range<Duration>,
-    /// 200 accepted, 202 pending, 409 overruled, or 422 refused by the box's filter.
+    /// The HTTP status of the box's response: 200 accepted, 202 pending, 409 overruled, or 422 refused by the box's
+    /// filter.
     pub(super) status: u16,
 }
 
@@ -206,7 +207,7 @@ impl LabelRound<'_> {
         Ok(place + usize::from(reason.is_none()))
     }
 
-    /// The time within which the cell must have judged an edit.
+    /// The time range in which the cell must have accepted or overruled an edit.
     fn arrival(&self, edit: &BoxEdit) -> Range<Duration> {
         // If only the direction toward the box is cut (`Deaf`), the box's packets still reach the cell.
         let cut = self.cut_at(edit.during.start).filter(|cut| cut.kind != PartitionKind::Deaf);
@@ -214,8 +215,8 @@ impl LabelRound<'_> {
         cut.map_or(edit.during.start, |cut| cut.during.end)..end
     }
 
-    /// Whether any write or edit may be newer than the start of this change. An offline edit counts as older, whenever
-    /// it arrives.
+    /// Returns true if any applied write or edit may be newer than the start of the bulk change `change`. An edit made
+    /// offline counts as older, no matter when it reaches the cell.
     fn may_be_superseded(&self, change: &ClusterWrite) -> bool {
         let start = change.during.start;
         let by_write = |write: &ClusterWrite| {

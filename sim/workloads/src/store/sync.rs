@@ -8,8 +8,8 @@ use crate::json::{items, number};
 use crate::ledger::retry;
 use crate::office::Office;
 
-/// Fails unless a box shows the cell's `desired` and version, and has saved them. Returns the local twin and the cell's
-/// properties.
+/// Fails unless a box's copy of the twin has the same `desired` and version as the cell's. Then waits until the box has
+/// saved its copy, and returns the local twin and the cell's properties.
 pub(super) fn ensure_equal(office: &Office, agent: &Agent, id: &str) -> anyhow::Result<(Value, Value)> {
     let local = agent.twin(id)?;
     let properties = office.get(&format!("twins/{id}"))["properties"].take();

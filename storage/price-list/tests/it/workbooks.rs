@@ -11,12 +11,12 @@ use zip::write::SimpleFileOptions;
 
 use crate::reading::read;
 
-/// The styles 1 to 4: `0000`, `0.00`, a date, and a percentage.
+/// A style sheet whose styles 1 to 4 are the formats `0000`, `0.00`, a date, and a percentage.
 pub(crate) const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
     <xf numFmtId="164"/><xf numFmtId="2"/><xf numFmtId="14"/><xf numFmtId="9"/></cellXfs></styleSheet>"#;
 
-/// Builds a worksheet's XML. A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, a formula
-/// as `=` and its stored result, or an array formula as `{` and its range.
+/// Builds a worksheet's XML from `rows`. Each cell is written as `'text`; a number with an optional `@style`; an error
+/// such as `#N/A`; `=` followed by a formula's stored result; or `{` followed by an array formula's range.
 fn sheet(rows: &str) -> String {
     let mut xml = String::from("<worksheet><sheetData>");
     for (row, cells) in (1..).zip(rows.lines()) {

@@ -1,4 +1,4 @@
-//! The directory's rows of cells, with each cell's lineage and replicas.
+//! The rows of cells in the directory (the cluster's metadata), with each cell's lineage and replicas.
 //!
 //! Key: the cell's number, four bytes, big-endian. Key format version 1.
 

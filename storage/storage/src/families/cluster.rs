@@ -34,9 +34,9 @@ pub(super) const EVENTS_GONE: u8 = 4;
 pub(super) const AWS_SESSION: u8 = 0;
 /// Second key byte of wills, which follows `EVENTS_GONE` for the same reason as [`AWS_SESSION`].
 pub(super) const WILL: u8 = 1;
-/// Second key byte of histories, after `EVENTS_GONE`. This release includes histories in backups. The shared first byte
-/// makes the release at commit 56b42b77 skip them in a backup, restore or recovery, whereas an unknown first byte would
-/// make it fail.
+/// Second key byte of histories, after `EVENTS_GONE`. This release includes histories in backups. Because their first
+/// key byte is `EVENTS_GONE`, the release at commit 56b42b77 skips them in a backup, restore or recovery; an unknown
+/// first byte would make that release fail.
 pub(super) const HISTORY: u8 = 24;
 pub(super) const ALARM: u8 = 5;
 pub(super) const SITE_MOVE: u8 = 6;
@@ -73,7 +73,7 @@ impl EventKind {
 pub enum ClusterRowKind {
     /// The cluster.
     Cluster,
-    /// A claim to this twin id by a site of a further cell.
+    /// A claim, which reserves this twin id for a site of a further cell.
     Claim(TwinId),
     /// The certificate of a device.
     DeviceCertificate(TwinId),

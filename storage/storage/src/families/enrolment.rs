@@ -1,8 +1,13 @@
 //! Invitations and accepted serial numbers of boxes, and group credentials of MQTT devices, in the registry.
 //!
-//! Key: one byte for the type of row, then the SHA-256 of an invitation's secret, a serial number, a gateway's key as
-//! in [`super::gateway`], a group credential's name, the SHA-256 of a retired group key's row, or a device's id, NUL
-//! and a thumbprint. Key format version 1.
+//! Key: one byte for the type of row, then one of the following. Key format version 1.
+//!
+//! - the SHA-256 of an invitation's secret;
+//! - a serial number;
+//! - a gateway's key, as in [`super::gateway`];
+//! - a group credential's name;
+//! - the SHA-256 of a retired group key's row;
+//! - a device's id, NUL and a thumbprint.
 
 use bytes::Bytes;
 use twin_core::ids::{GatewayId, TwinId};
@@ -37,7 +42,7 @@ pub fn retired_group_key(sha256: &[u8]) -> Bytes {
     [RowType::RETIRED_GROUP_KEY.prefix, sha256].concat().into()
 }
 
-/// The key of the thumbprint of a device's imported certificate that a group's CA has issued.
+/// The key of the row for the thumbprint of a device's imported certificate, which a group credential's CA has issued.
 pub fn group_thumbprint(device: &TwinId, thumbprint: &[u8]) -> Bytes {
     [RowType::GROUP_THUMBPRINT.prefix, device.as_str().as_bytes(), &[0], thumbprint].concat().into()
 }

@@ -1,5 +1,5 @@
-//! The lines of price lists that select twins by tags. They stay in the registry until the list's change has found the
-//! twins.
+//! The lines of price lists that select twins by tags. The lines stay in the registry until the list's bulk change has
+//! resolved them to twins.
 //!
 //! Key: the change's number, eight bytes, big-endian, then the line's value in each key column, prefixed by one length
 //! byte. Key format version 1.

@@ -75,7 +75,7 @@ macro_rules! families {
 }
 
 families! {
-    /// A twin's reported properties, in the only row that a report writes, see [`twin_hot`].
+    /// A twin's reported properties, see [`twin_hot`]. This is the only row that a report writes.
     TwinHot = 1, "twin_hot";
     /// Tags, versions and bookkeeping of a twin, see [`twin_head`].
     TwinHead = 2, "twin_head";

@@ -1,4 +1,4 @@
-//! The directory's rows of nodes, with each node's role and addresses.
+//! The rows of nodes in the directory (the cluster's metadata), with each node's role and addresses.
 //!
 //! Key: the node's number, eight bytes, big-endian. Key format version 1.
 

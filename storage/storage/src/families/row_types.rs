@@ -70,8 +70,8 @@ macro_rules! row_types {
         impl RowType {
             $($(#[$doc])* pub const $constant: Self = $declaration;)*
 
-            /// All types. A move copies a site's rows in this order and installs them in reverse, so do not reorder
-            /// types that a release already has.
+            /// All row types. A site move copies the site's rows in this order and installs them in reverse, so do not
+            /// reorder types that have been released.
             pub const ALL: &[Self] = &[$(Self::$constant,)*];
         }
     };
@@ -117,7 +117,7 @@ row_types! {
     EVENT = Self::shared("Event", &[EVENT], RowOwner::Cell).transient();
     /// An alarm that is kept for observers.
     ALARM_EVENT = Self::shared("AlarmEvent", &[ALARM], RowOwner::Cell).transient();
-    /// The bookkeeping of kept events.
+    /// The bookkeeping row of the events and alarms that are retained for observers.
     EVENT_BOOKKEEPING = Self::shared("EventBookkeeping", &[EVENTS_GONE], RowOwner::Cell).singleton().transient();
 
     /// The cluster's identity and counters.
@@ -169,8 +169,8 @@ row_types! {
     AGENDA = Self::automation("Agenda", &[4], RowOwner::Twin);
     /// The points of a twin's series.
     SERIES = Self::automation("Series", &[5], RowOwner::Twin);
-    /// A site's clock. A move installs this and the following types before the site's twins, whose grains may run as
-    /// soon as they are installed.
+    /// A site's clock. A site move installs this row type and the types declared below it before the site's twins,
+    /// whose grains may run as soon as they are installed.
     SITE_CLOCK = Self::automation("SiteClock", &[6], RowOwner::Site(SiteLocator::Key));
     /// The revision of the definitions that all twins of a site have seen.
     SITE_SWEEP = Self::automation("SiteSweep", &[7], RowOwner::Site(SiteLocator::Key));

@@ -1,4 +1,4 @@
-//! The directory's rows of sites, with each site's cell, epochs and enrolment policy.
+//! The rows of sites in the directory (the cluster's metadata), with each site's cell, epochs and enrolment policy.
 //!
 //! Key: the site as text. Key format version 1.
 

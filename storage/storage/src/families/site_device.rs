@@ -1,8 +1,8 @@
 //! The twin ids that a site's devices may have, if its enrolment is `list`. Stored in the site's cell, like its twins,
-//! so that the directory grows with sites and not with devices.
+//! so that the size of the directory (the cluster's metadata) depends on the number of sites, not of devices.
 //!
-//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so a site's twins are one range and no site
-//! is a prefix of another's range. Key format version 1.
+//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so each site's keys form one contiguous
+//! range that contains no other site's keys. Key format version 1.
 
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};

@@ -1,7 +1,7 @@
-//! Index for listing: the twins of each site, in order of their ids.
+//! The index for listing each site's twins in order of their ids.
 //!
-//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so a site's twins are one
-//! range and no site is a prefix of another's range. Key format version 1.
+//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so each site's keys form one contiguous
+//! range that contains no other site's keys. Key format version 1.
 
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};

@@ -1,4 +1,5 @@
-//! Admin tokens, in the directory: scope, expiry and hash. The token itself is stored nowhere.
+//! The rows of admin tokens in the directory (the cluster's metadata), with each token's scope, expiry and hash. The
+//! token itself is never stored.
 //!
 //! Key: the token's name as text. Key format version 1.
 

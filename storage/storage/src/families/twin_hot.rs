@@ -1,4 +1,5 @@
-//! The only row that a report writes: the attachment, the reported section and the current high-water mark.
+//! A twin's hot row, the only row that a report writes. Holds the attachment, the reported section and the current
+//! gateway's high-water mark.
 //!
 //! Key: the twin id as text. Key format version 1.
 

@@ -18,7 +18,7 @@ pub(super) struct ReadAhead(Option<PrefetchedEntries>);
 
 struct PrefetchedEntries {
     range: Range<u64>,
-    /// [`super::group::LogView::removals`] when the prefetch began.
+    /// The value of [`super::group::LogView::removals`] when the prefetch began.
     removals: u64,
     entries: JoinHandle<io::Result<Vec<Entry>>>,
 }

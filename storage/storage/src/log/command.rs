@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::group::GroupLog;
 use crate::consensus::{LogId, TypeConfig};
 
-/// Receives the result once a vote or truncation is durable.
+/// The channel on which the log thread sends the result once a vote or truncation is durable.
 pub(crate) type DurableReply = oneshot::Sender<Result<(), io::Error>>;
 
 pub(crate) enum LogCommand {
@@ -52,7 +52,8 @@ impl LogCommand {
                 }
                 flushed.io_completed(result);
             }
-            // A dropped receiver has stopped waiting; the write still takes effect.
+            // Ignore send errors: if the receiver was dropped, the caller has stopped waiting, but the write still
+            // takes effect.
             Self::Vote { reply, .. } | Self::Truncate { reply, .. } => drop(reply.send(result)),
             Self::Drop { reply, .. } => drop(reply.send(result)),
             Self::Purge { .. } | Self::Stop | Self::Abandon => {}

@@ -55,14 +55,14 @@ pub(super) struct LogView {
     committed_is_new: bool,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    /// Index of the first entry, if the log has entries. That entry directly follows the purged id, unless the log
-    /// started at a later index.
+    /// Index of the first entry, if the log has entries. It directly follows the purged log id, unless the log's first
+    /// append was at a later index.
     first: u64,
     /// The newest entries, contiguous up to `last`. Older entries are only on disk.
     tail: VecDeque<TailEntry>,
     tail_bytes: u64,
     last_seq: u64,
-    /// Number of times that entries were removed, at either end.
+    /// Number of truncations and purges so far.
     removals: u64,
 }
 
@@ -283,7 +283,7 @@ impl LogView {
         self.committed = committed;
     }
 
-    /// Number of times that entries were removed, at either end: entries read earlier are valid only while this is
+    /// Number of truncations and purges so far. Entries that were read earlier are valid only while this count is
     /// unchanged.
     pub(super) fn removals(&self) -> u64 {
         self.removals

@@ -25,7 +25,7 @@ use crate::stopwatch::Stopwatch;
 /// The state of the log thread.
 pub(crate) struct LogThread {
     journal: Journal,
-    /// The journal's file, as the groups read it.
+    /// The journal's file, shared with the groups for reading.
     file: SharedFile,
     /// `log.redb`, kept open to hold its lock.
     log_file: OpenDatabase,
@@ -181,8 +181,8 @@ impl LogThread {
         let mut forced = false;
         let mut bytes = 0;
         loop {
-            // With pending work, wake up after an idle period: repeatedly for a purge that waits for a checkpoint, and
-            // once for committed ids.
+            // If work is pending, wake up after an idle period: repeatedly while a purge waits for a checkpoint, and
+            // once to write new committed ids.
             let owes = !batch.is_empty() || !self.purges.is_empty() || self.expects_committed;
             // Block only if no caller is waiting and no purge is ready, so that a round starts as soon as the previous
             // one is done.
@@ -312,7 +312,8 @@ impl LogThread {
         Ok(())
     }
 
-    /// Writes the metadata of all groups except this one. Recovery then ignores the group's earlier records.
+    /// Drops a group by writing the metadata of all other groups. Recovery then ignores the dropped group's earlier
+    /// records.
     fn forget(&mut self, number: u32) -> io::Result<()> {
         // Write the pending frame first, so that the metadata includes its items.
         self.write_frame()?;
@@ -358,7 +359,7 @@ impl LogThread {
             if item.kind == JournalItemKind::Entry {
                 let place = item.place(frame_at);
                 self.journal.hold(&place);
-                // Each entry of the frame has one effect without a location, in the same order.
+                // The effects that still lack a location correspond one-to-one, in order, to the frame's entries.
                 if let Some(unplaced) = unplaced.next() {
                     *unplaced = Some(place);
                 }

@@ -17,8 +17,8 @@ const GROUPS: TableDefinition<'static, &[u8; 5], &[u8]> = TableDefinition::new("
 const JOURNAL: TableDefinition<'static, &str, u32> = TableDefinition::new("journal");
 /// The key and value of the row in `JOURNAL` which records that the journal was created.
 const MADE: (&str, u32) = ("made", 1);
-/// [`STOPPED`] -> number of the last durable frame. Created by the first shutdown. A release that does not know the
-/// table leaves the number unchanged, and it remains a valid lower bound.
+/// Maps [`STOPPED`] to the number of the journal's last durable frame. Created by the first shutdown. A release that
+/// does not know the table leaves the number unchanged, so the number remains a valid lower bound.
 const JOURNAL_DURABLE: TableDefinition<'static, &str, u64> = TableDefinition::new("journal_durable");
 /// Key of the table's only row.
 const STOPPED: &str = "stopped";

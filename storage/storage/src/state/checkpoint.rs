@@ -236,8 +236,8 @@ impl Checkpointer {
 
     /// Publishes a written checkpoint.
     ///
-    /// Invariant: the new base is installed first, and then `frozen` is dropped under the group's lock. Between these
-    /// two steps, a reader finds each row in both layers.
+    /// Invariant: the new checkpoint view (`base`) is installed first, and then `frozen` is dropped under the group's
+    /// lock. Between these two steps, a reader finds each row both in the frozen rows and in the view.
     fn publish(&self, frozen: Vec<FrozenRows>, base: CheckpointView) {
         {
             let mut backups = self.shared.backup.lock();

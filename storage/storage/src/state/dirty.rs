@@ -20,8 +20,9 @@ pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
 
 /// A layer of a group's dirty rows, by family and key. `None` is a deleted row.
 ///
-/// Hot rows, which every report writes and no request lists, are in hash maps and are sorted once, for the checkpoint.
-/// The other families are kept sorted. The hash is keyed, because ids are untrusted input.
+/// Hot rows (`Family::TwinHot`) are written by every report and never scanned by a request, so they are kept in hash
+/// maps and sorted only for the checkpoint. The other families are kept sorted. The hash is keyed, because ids are
+/// untrusted input.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRows {
     hot: [HashMap<Bytes, Option<Bytes>, RandomState>; DIRTY_HOT_SHARDS],
@@ -33,7 +34,7 @@ pub(super) struct DirtyRows {
 /// The ownership of the buffers behind an entry's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BufferOwnership {
-    /// Each row has its own buffers, which are shared and not copied.
+    /// Each row has its own buffers, so retaining a row needs no copy.
     OfRows,
     /// All rows share the buffer of an entry that was read from the log. Retained rows are copied, so that no row pins
     /// its whole entry.
@@ -131,8 +132,8 @@ impl DirtyRows {
         self.hot.iter().flat_map(HashMap::keys).map(|key| (Family::TwinHot, key)).chain(others)
     }
 
-    /// The family's rows, in key order. Hot rows are sorted shard by shard with a pause after each, since sorting a
-    /// million takes a second.
+    /// Iterates over the family's rows in key order. Hot rows are sorted shard by shard with a pause after each shard,
+    /// since sorting a million rows takes a second.
     pub(super) fn in_order<'a>(
         &'a self,
         family: Family,

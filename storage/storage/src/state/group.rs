@@ -63,11 +63,11 @@ pub(crate) struct GroupState {
     checkpointed: Arc<AtomicU64>,
 }
 
-/// A group's in-memory layers above the file.
+/// A group's in-memory layers, which overlay the state file (the base).
 ///
-/// Invariant: a thread that takes {active, frozen, base} under the group's lock has a consistent snapshot at an entry
-/// boundary. A checkpoint installs the new base before it drops `frozen` under the lock. In between, `frozen` only
-/// shadows identical rows of the new base.
+/// Invariant: a thread that reads `active`, `frozen` and the base under the group's lock has a consistent snapshot at
+/// an entry boundary. A checkpoint installs the new base before it drops `frozen` under the lock. In between, `frozen`
+/// only shadows identical rows of the new base.
 #[derive(Default)]
 pub(super) struct GroupView {
     pub(super) active: DirtyRows,
@@ -116,7 +116,8 @@ impl StateShared {
         }
     }
 
-    /// Starts or hurries a checkpoint as the budgets fill.
+    /// Requests an early checkpoint, or makes the checkpointer skip its pauses, depending on how full the dirty-row and
+    /// log budgets are.
     fn check_backlog(&self) {
         if !self.needs_checkpoint() {
             return;
@@ -147,7 +148,7 @@ impl GroupState {
         self.durable.send_replace(applied);
     }
 
-    /// Applies one committed entry. Checks only the chain rule, and never reads the file.
+    /// Applies one committed entry. Checks only that the entry continues the chain, and never reads the state file.
     pub(super) fn apply(&self, entry: &Entry, buffers: BufferOwnership, shared: &StateShared) -> ApplyOutcome {
         let mut grew = 0;
         let mut rows_applied = 0;

@@ -1,7 +1,8 @@
 //! Replaces a group's rows with those of a snapshot, on the checkpointer's thread.
 //!
-//! The rows are written in parts, under a new [key prefix](super::prefixes) that the file lists as a leftover. The
-//! other groups' checkpoints run between the parts, and the last part assigns the prefix to the group.
+//! The rows are written in parts, one transaction each, under a new [key prefix](super::prefixes) that the file lists
+//! as a leftover (owned by no group). The other groups' checkpoints run between the parts, and the last part assigns
+//! the prefix to the group.
 //!
 //! **Invariant:** an incomplete stream or a crash leaves the group unchanged.
 //!
@@ -83,7 +84,7 @@ impl Checkpointer {
         covered: &CheckpointMetadata,
         remaining: &mut UnwrittenSnapshotRows,
     ) -> io::Result<u32> {
-        // Delete leftovers first, so that the new rows reuse the pages of earlier snapshots instead of growing the
+        // Delete leftover rows first, so that the new rows reuse the pages of earlier snapshots instead of growing the
         // file.
         while self.delete_leftovers() {
             self.checkpoint()?;
@@ -112,7 +113,7 @@ impl Checkpointer {
         }
     }
 
-    /// Writes the rows of one part.
+    /// Writes as many of the snapshot's remaining rows as fit into one transaction.
     fn insert(&self, write: &WriteTransaction, prefix: u32, remaining: &mut UnwrittenSnapshotRows) -> io::Result<()> {
         let bytes_max = INSTALL_PART_BYTES.min(self.part_bytes as usize);
         let mut key = Vec::new();

@@ -27,8 +27,8 @@ use crate::limits::{JOINED_FAMILIES_MAX, JOINED_STEPS_PER_ROW, SCAN_BYTES_MAX, S
 pub struct RowBytes(RowBytesSource);
 
 enum RowBytesSource {
-    /// `_base` keeps the read transaction open, and is dropped last: a checkpoint must not free a page that a guard
-    /// refers to.
+    /// Bytes borrowed from a page of the file. `_base` keeps the read transaction open, and is dropped last, so that no
+    /// checkpoint frees the page that `guard` refers to.
     File {
         guard: AccessGuard<'static, &'static [u8]>,
         from: usize,

@@ -1,4 +1,4 @@
-//! The openraft state machine interface to a group's state.
+//! Implements openraft's state machine interface on top of a group's state.
 
 use std::fmt;
 use std::io;
@@ -62,7 +62,7 @@ impl StateMachine {
     /// is sent.
     fn durable_snapshot(&self) -> io::Result<Option<Snapshot>> {
         let (base, prefix) = {
-            // Under the group's lock, so that the key prefix matches the base.
+            // Read both under the group's lock, so that the key prefix matches the checkpoint view.
             let view = self.group.view.read();
             (Arc::clone(&self.shared.base.read()), view.prefix)
         };

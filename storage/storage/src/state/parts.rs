@@ -98,8 +98,8 @@ impl Checkpointer {
                 prefixes::put_prefix(&write, group.cell.get(), *prefix)?;
             }
         }
-        // **Invariant:** the recorded frame is already durable, whether or not the checkpoint covers it. So even after
-        // a power failure, a journal that ends before this frame cannot be the one that belongs to this file.
+        // **Invariant:** the journal frame recorded here is already durable, whether or not the checkpoint covers it.
+        // So even after a power failure, a journal that ends before this frame cannot belong to this state file.
         put_journal_durable(&write, self.shared.journal_durable.load(Ordering::Acquire))?;
         write.set_quick_repair(true);
         Ok(write.commit()?)

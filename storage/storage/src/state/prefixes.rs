@@ -17,14 +17,14 @@ use crate::families::Family;
 use crate::limits::LEFTOVER_ROWS_DELETED;
 use crate::open::{FORMAT_CELLS, raise_format};
 
-/// Group -> its key prefix, if that differs from the group's number.
+/// Maps a group's number to its key prefix, if the two differ.
 const PREFIXES: TableDefinition<'static, u32, u32> = TableDefinition::new("group_prefixes");
 /// The prefixes whose rows are to be deleted.
 const LEFTOVERS: TableDefinition<'static, u32, ()> = TableDefinition::new("leftover_prefixes");
 /// Groups whose state is dropped, but whose log may still exist.
 const DROPPED: TableDefinition<'static, u32, ()> = TableDefinition::new("dropped_groups");
 
-/// The lowest prefix that is allocated to groups that cannot use their own number.
+/// Start of the range of prefixes for groups that cannot use their own number as their prefix.
 const FIRST_OTHER: u32 = 1 << 31;
 
 /// The key prefixes that are in use in the file.
@@ -62,7 +62,7 @@ impl GroupKeyPrefixes {
         (FIRST_OTHER..=u32::MAX).find(|number| !used(number))
     }
 
-    /// Allocates an unused prefix, which is a leftover until it has [replaced](Self::replaced) a group's prefix.
+    /// Allocates an unused prefix, which counts as a leftover until `Self::replaced` assigns it to a group.
     pub(super) fn spare(&mut self) -> Option<u32> {
         let number = self.unused()?;
         self.leftovers.insert(number);
@@ -76,7 +76,7 @@ impl GroupKeyPrefixes {
         self.moved.insert(group, number);
     }
 
-    /// A prefix whose rows are to be deleted.
+    /// Returns the next leftover prefix whose rows are to be deleted, if any.
     pub(super) fn next_leftover(&self) -> Option<u32> {
         self.leftovers.first().copied()
     }
@@ -163,7 +163,7 @@ pub(crate) fn end_drop(database: &Database, group: u32) -> Result<(), redb::Erro
     Ok(())
 }
 
-/// Deletes a batch of a leftover's rows, and returns whether none remain.
+/// Deletes a batch of the rows under a leftover prefix. Returns true if no such rows remain.
 pub(super) fn delete_leftover(write: &WriteTransaction, number: u32) -> Result<bool, redb::Error> {
     let range = group_range(number);
     let mut left = LEFTOVER_ROWS_DELETED;

@@ -21,7 +21,7 @@ pub(super) struct Backlog {
     /// Whether nothing was applied during the interval, so that waiting would not coalesce any more changes into the
     /// same page writes.
     pub(super) is_idle: bool,
-    /// A backup is running. Its limits on changed rows assume a checkpoint in each interval.
+    /// Whether a backup is running. A backup's limits on changed rows assume a checkpoint in each interval.
     pub(super) is_backup_running: bool,
     /// Free disk space, if it is known.
     pub(super) disk_free_bytes: Option<u64>,
@@ -41,7 +41,7 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    /// The backlog after one minute of a million twins that each report every ten minutes.
+    /// The backlog that a million twins, each reporting every ten minutes, build up in one minute.
     fn cold_fleet() -> Backlog {
         let disk_free_bytes = Some(50 << 30);
         Backlog { dirty_rows: 100_000, age_intervals: 60, disk_free_bytes, ..Backlog::default() }

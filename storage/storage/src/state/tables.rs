@@ -16,12 +16,12 @@ use crate::open::{FORMAT_VERSION, raise_format};
 /// encoded by the owner of the row type.
 pub(crate) type RowTable = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
-/// Group -> record of [`CheckpointMetadata`].
+/// Maps a group's number to its encoded [`CheckpointMetadata`].
 pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("groups");
 
-/// [`DURABLE`] -> number of the journal's last durable frame when the row was written. Files of earlier releases have
-/// no such table until their first checkpoint. After a downgrade, the earlier release leaves the number unchanged, and
-/// it remains a valid lower bound.
+/// Maps [`DURABLE`] to the number of the journal's last durable frame when the row was written. Files of earlier
+/// releases have no such table until their first checkpoint. After a downgrade, the earlier release leaves the number
+/// unchanged, so the number remains a valid lower bound.
 const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journal");
 /// Key of the table's only row.
 const DURABLE: &str = "durable";
@@ -61,7 +61,7 @@ pub(super) fn row_key(group: u32, key: &[u8]) -> Vec<u8> {
     whole
 }
 
-/// Writes a row's key on disk into a reusable buffer.
+/// Replaces the contents of the reusable buffer `whole` with a row's on-disk key.
 pub(crate) fn put_row_key(whole: &mut Vec<u8>, group: u32, key: &[u8]) {
     whole.clear();
     whole.extend_from_slice(&group.to_be_bytes());

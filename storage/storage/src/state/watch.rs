@@ -25,7 +25,7 @@ struct WatchState {
     keys: Mutex<HashSet<Bytes, RandomState>>,
 }
 
-/// A group's watches. A watch that is removed from this list reports itself as lost.
+/// A group's key watches. Once a watch is removed from this list, its `drain` returns `None`.
 #[derive(Default)]
 pub(super) struct KeyWatches(Vec<Arc<WatchState>>);
 

@@ -115,7 +115,8 @@ impl OpenedFiles {
         let log_node = node_of(&log_file).map_err(damaged(disk, DataFileKind::Log))?;
         let state_node = node_of(&state_file).map_err(damaged(disk, DataFileKind::State))?;
         let journal_node = journal.node().map(ToOwned::to_owned);
-        // Check the owners first: files of different nodes would fail the later checks with misleading errors.
+        // Check first that all files belong to the same node: files of different nodes would fail the later checks with
+        // misleading errors.
         let claims =
             [(DataFileKind::Log, log_node), (DataFileKind::Journal, journal_node), (DataFileKind::State, state_node)];
         let mut claims = claims.into_iter().filter_map(|(file, node)| Some((file, node?)));
@@ -295,8 +296,8 @@ fn has_bytes(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| file.len() > 0)
 }
 
-/// Refuses a journal whose `log.redb` is missing or empty. Runs before `log.redb` is opened, which would recreate it,
-/// so that a refused directory stays unchanged.
+/// Fails if the journal exists but `log.redb` is missing or empty. Runs before `log.redb` is opened (which would
+/// recreate the file), so that a refused directory stays unchanged.
 fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
     let lost = disk.path(DataFileKind::Log);
     let left = disk.path(DataFileKind::Journal);

@@ -60,8 +60,8 @@ async fn written() -> (TempDir, Rows) {
     (copy, rows)
 }
 
-/// Reads all rows by scanning, and a sample of `rows` by key. Returns `None` if a read fails, and no rows if a lookup
-/// by key returns a wrong value.
+/// Reads all rows by scanning, and a sample of `rows` by key. Returns `None` if a read fails, and an empty map if a
+/// lookup by key returns a wrong value.
 fn read_all(storage: &Storage, rows: &Rows) -> Option<Rows> {
     let reader = storage.reader().group(CELL).expect("open");
     // Read some rows by key too, since lookups and scans take different paths through the file.
@@ -108,8 +108,8 @@ impl Bit {
     }
 }
 
-/// Flips the bit before or after the storage is opened, and returns when the flip was detected. Flips after opening are
-/// needed because redb with debug assertions reads the whole file when it opens it.
+/// Flips the bit before or after the storage is opened, and returns the stage at which the flip was detected. Flips
+/// after opening are needed because, with debug assertions, redb reads the whole file on opening.
 async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when: &str) -> CorruptionDetectionTime {
     if is_before {
         bit.flip(directory);

@@ -96,7 +96,7 @@ impl Written {
         (self.random >> 33) % below
     }
 
-    /// Writes an entry of `rows` rows, one in eight of them a removal.
+    /// Writes an entry of `rows` rows, of which about one in eight is a deletion.
     async fn write(&mut self, rows: u64, keys: u64) {
         let families = [Family::TwinHot, Family::TwinDesired, Family::Home];
         let n = self.entries.len();

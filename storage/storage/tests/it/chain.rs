@@ -1,4 +1,5 @@
-//! The chain rule, through the state machine and across checkpoints.
+//! Tests of the chain rule (an entry is applied only if it continues the chain), in the state machine and across
+//! checkpoints.
 
 use twin_storage::{Family, GroupStores};
 

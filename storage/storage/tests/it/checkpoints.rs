@@ -120,7 +120,7 @@ async fn large_purge_survives_a_crash() {
     apply(&mut state_machine, entries).await;
     storage.checkpoint().await.expect("the disk works");
     log.purge(log_id(1, 4998)).await.expect("open");
-    // Force a round, which also writes the purge.
+    // Force a log round (group commit), which also persists the purge.
     append(&mut log, vec![barrier(1, 5000, 5000)]).await;
     let copy = crash_copy(directory.path());
     let reopened = open(copy.path());

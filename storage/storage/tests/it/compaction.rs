@@ -14,7 +14,7 @@ use twin_storage::{
 use crate::sealed::sealed;
 use crate::world::{CELL, append, apply, barrier, batch, bytes, delete, fresh, log_id, put, state_database};
 
-/// Number of entries that write rows. For each of them, a later entry deletes all those rows except the first.
+/// Number of entries that write rows. For each such entry, a later entry deletes all its rows except the first.
 const ENTRIES: u64 = 100;
 const ROWS_PER_ENTRY: u64 = 50;
 const APPLIED: u64 = 2 * ENTRIES;

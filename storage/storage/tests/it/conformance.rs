@@ -1,4 +1,4 @@
-//! openraft's own suite for log stores and state machines.
+//! Runs openraft's conformance suite for log stores and state machines.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -182,7 +182,8 @@ async fn checkpoint_over_corrupt_pages_fails_and_is_not_durable() {
     }
 }
 
-/// `log.redb` is verified in full when it is opened. A running node does not depend on the file staying intact.
+/// All pages of `log.redb` are verified when the file is opened. Damage to the file after that does not affect a
+/// running node.
 #[tokio::test]
 async fn corrupt_page_in_log_redb_is_reported_at_startup() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };

@@ -17,7 +17,7 @@ use crate::world::{CELL, TIMEOUT, append, apply, barrier, batch, bytes, log_id, 
 const A_WHILE: Duration = Duration::from_millis(400);
 
 fn options(disk: &FaultyDisk) -> StorageOptions {
-    // No page cache, so that reads hit the disk. Small slots, which each hold one `large` entry.
+    // Disable the page cache, so that reads hit the disk. Use small journal slots, which each hold one `large` entry.
     StorageOptions {
         log_slot_bytes: 64 * 1024,
         checkpoint_interval: Duration::from_millis(50),
@@ -37,7 +37,8 @@ async fn with_rows(disk: &FaultyDisk, options: StorageOptions) -> Storage {
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), large(1)];
     append(&mut log, entries.clone()).await;
-    // The spare slot is allocated after the first round. Wait for a second round, so that the spare slot exists.
+    // The journal's spare slot is allocated after the first log round. Wait for a second round, so that the slot
+    // exists.
     log.save_vote(&impls::Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true })
         .await
         .expect("durable");
@@ -164,8 +165,8 @@ async fn storage_blocked_by_a_full_disk_can_be_stopped() {
     }
 }
 
-/// The first run stops while its log waits for disk space for another slot. Later runs must start, vote and write a
-/// barrier on a disk with no free space at all.
+/// The storage is stopped while its log waits for disk space for another journal slot. After each restart, it must
+/// open, save a vote and write a barrier on a disk with no free space at all.
 #[tokio::test(flavor = "multi_thread")]
 async fn restart_succeeds_on_a_completely_full_disk() {
     let disk = FaultyDisk::new();

@@ -89,7 +89,8 @@ async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
     let (directory, storage, fails) = on_faulty(DataFileKind::Journal);
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
-    // The spare slot is allocated after the first round. Wait for a second round, so that the spare slot exists.
+    // The journal's spare slot is allocated after the first log round. Wait for a second round, so that the slot
+    // exists.
     log.save_vote(&Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true }).await.expect("durable");
     fails.store(true, Ordering::Relaxed);
     let (sent, flushed) = TypeConfig::oneshot();

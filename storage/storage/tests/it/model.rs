@@ -161,7 +161,7 @@ fn a_read_never_sees_half_an_entry() {
     let (_directory, storage) = fresh();
     let GroupStores { mut state_machine, .. } = storage.group(CELL);
     let reader = storage.reader().group(CELL).expect("open");
-    // Further groups, which lengthen the time that a checkpoint takes to publish.
+    // Create many more groups, so that publishing a checkpoint takes longer.
     let mut behind: Vec<_> = (2..400).map(|cell| storage.group(CellId::new(cell)).state_machine).collect();
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {

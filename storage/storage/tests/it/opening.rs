@@ -60,7 +60,7 @@ fn temporary_files_of_an_interrupted_start_are_recreated() {
 #[test]
 fn file_gets_its_final_name_only_when_complete() {
     let directory = tempfile::tempdir().expect("a directory");
-    // The log can be created, but the state file cannot.
+    // A directory blocks the creation of the state file, but not of the log.
     std::fs::create_dir(directory.path().join("state.redb.new")).expect("made");
     refused(directory.path());
     assert!(directory.path().join("log.redb").exists());
@@ -110,7 +110,8 @@ fn swapped_files_are_refused() {
     assert!(matches!(error, OpenError::Replaced { .. }), "{error}");
 }
 
-/// The error must not call the file foreign, or the operator would move away a file that may still hold data.
+/// The error must not say that this is not a Twinmesh file, or the operator would move away a file that may still hold
+/// data.
 #[tokio::test]
 async fn corrupt_state_header_is_reported_with_restore_advice() {
     let (directory, storage) = fresh();
@@ -374,11 +375,12 @@ async fn truncated_journal_is_refused_at_sampled_lengths() {
 }
 
 /// Damages each copy of the journal's header in turn, including its version field. The newer copy matters most, since
-/// it alone has the opening number of the last frames.
+/// only that copy has the `opening` counter value with which the last frames were written.
 #[tokio::test]
 async fn one_damaged_copy_of_the_journal_header_loses_no_entry() {
     let (directory, storage) = fresh();
-    // The header changes during the first rounds, so the last frames have the newest copy's opening number.
+    // The header is rewritten during the first log rounds, so the last frames carry the newer copy's `opening` counter
+    // value.
     for n in 0..3 {
         append(&mut storage.group(CELL).log, vec![barrier(1, n, n)]).await;
     }

@@ -144,7 +144,8 @@ async fn truncation_invalidates_read_ahead() {
     let GroupStores { mut log, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
     reader.try_get_log_entries(0..READ_ENTRIES).await.expect("readable");
-    // Another leader's entry replaces the second range of `READ_ENTRIES` entries, which the reader may have read ahead.
+    // Another leader's entry replaces the second block of `READ_ENTRIES` entries, which the reader may already have
+    // prefetched.
     log.truncate_after(Some(log_id(1, READ_ENTRIES - 1))).await.expect("open");
     let other = batch(2, READ_ENTRIES, READ_ENTRIES, vec![put("label-0", "another")]);
     append(&mut log, vec![other.clone()]).await;

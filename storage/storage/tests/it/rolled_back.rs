@@ -1,4 +1,4 @@
-//! A journal that is behind the state file: an older copy, or one whose end was overwritten.
+//! Tests with a journal that is behind the state file, because it is an older copy or its end was overwritten.
 
 use std::path::Path;
 

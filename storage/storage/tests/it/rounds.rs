@@ -97,8 +97,8 @@ async fn saving_committed_ids_forces_no_log_round() {
     let mut log = storage.group(CELL).log;
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     let before = storage.stats().rounds.get();
-    // Saving a committed id forces no round. If this test runs slowly, the idle flush adds one round for the committed
-    // ids.
+    // Saving a committed log id does not trigger a log round. If this test runs slowly, the idle flush adds one round
+    // to write the committed id.
     disk.hold();
     for _ in 0..100 {
         log.save_committed(Some(log_id(1, 0))).await.expect("open");

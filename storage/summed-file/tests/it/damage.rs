@@ -1,4 +1,4 @@
-//! Tests that bit flips and other corruption at rest are detected.
+//! Tests that verify the detection of bit flips and other corruption at rest.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

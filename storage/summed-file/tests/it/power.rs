@@ -12,7 +12,7 @@ const COMMITS: u64 = 7;
 /// The second power cut comes within this many disk calls of reopening.
 const OPENING_CALLS: u64 = 8;
 
-/// The commits that a run attempted, and their outcome.
+/// The commits that a test run attempted, and how many of them were acknowledged.
 struct Run {
     tried: Vec<Rows>,
     acked: usize,

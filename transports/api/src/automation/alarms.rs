@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct AlarmStamp {
     /// The time of the action.
     pub at: String,
-    /// The person or token; null if the alarm's source cleared it.
+    /// The person or token that acted; null if the alarm was cleared by its source.
     pub by: Option<String>,
 }
 
@@ -20,9 +20,9 @@ pub struct AlarmStamp {
 pub struct AlarmNote {
     /// The time of the note.
     pub at: String,
-    /// The person or token.
+    /// The person or token that wrote the note.
     pub by: String,
-    /// The text. In a report it is empty for an acknowledgement without a note.
+    /// The note's text. In a site report, it is empty for an acknowledgement without a note.
     pub text: String,
 }
 
@@ -31,11 +31,11 @@ pub struct AlarmNote {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Mute {
-    /// The twin; null for the site with all its twins.
+    /// The muted twin; null if the whole site is muted, including all its twins.
     pub device_id: Option<String>,
     pub from: String,
     pub until: String,
-    /// The person or token.
+    /// The person or token that created the mute.
     pub by: String,
     pub reason: String,
 }
@@ -48,19 +48,19 @@ pub struct Mutes {
     pub items: Vec<Mute>,
 }
 
-/// Who would be told of a twin's alarms now.
+/// The recipients that would currently be notified of a twin's alarms.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AlarmTest {
-    /// The alarms of the twin's watches and rules, and those of its faults.
+    /// The alarms that the twin's watches and rules can open, and its sensor-fault and offline alarms.
     pub alarms: Vec<AlarmRoute>,
-    /// The mute or closure that holds all notifications back; null if there is none.
+    /// The mute or site closure that suppresses all notifications for the twin; null if there is none.
     pub mute: Option<Mute>,
-    /// The receivers of the test message; empty without `send`.
+    /// The outcome of the test message for each recipient; empty unless the request sets `send`.
     pub sent: Vec<TestMessage>,
 }
 
-/// The way of one alarm to its recipients.
+/// The route by which one alarm reaches its recipients.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AlarmRoute {
@@ -68,7 +68,8 @@ pub struct AlarmRoute {
     pub name: String,
     /// `warning`, `major` or `critical`.
     pub severity: String,
-    /// The steps and the fallback of each policy, and the sinks that page. Empty if nobody would be told.
+    /// The steps and the fallback of each matching notification policy, and the matching sinks that have `pages` set.
+    /// Empty if nobody would be notified.
     pub steps: Vec<RouteStep>,
 }
 
@@ -77,15 +78,15 @@ pub struct AlarmRoute {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RouteStep {
-    /// The policy; null for a sink that takes the alarm by itself.
+    /// The notification policy's name; null for a sink that receives the alarm directly, without a policy.
     pub policy: Option<String>,
-    /// The delay; null for the policy's fallback.
+    /// The delay before this step notifies its recipient, in seconds; null for the policy's fallback.
     pub after_seconds: Option<u64>,
-    /// `role NAME`, `sink NAME` or `address`.
+    /// The step's recipient: `role NAME`, `sink NAME` or `address`.
     pub to: String,
-    /// The e-mail addresses in the twin's site.
+    /// The recipient's e-mail addresses for the twin's site.
     pub addresses: Vec<String>,
-    /// False while the step is outside its `during`.
+    /// Whether the step currently applies; false outside the periods in its `during`.
     pub in_force: bool,
 }
 
@@ -93,7 +94,7 @@ pub struct RouteStep {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TestMessage {
-    /// An e-mail address, or `sink NAME`.
+    /// The recipient: an e-mail address, or `sink NAME`.
     pub to: String,
     /// Why the receiver has not accepted the message; null if it has.
     pub error: Option<String>,

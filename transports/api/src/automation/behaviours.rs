@@ -9,15 +9,16 @@ use serde_json::Value;
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct TwinBehaviour {
-    /// The behaviour's name; null if none selects the twin.
+    /// The behaviour's name; null if no behaviour selects the twin.
     pub behaviour: Option<String>,
-    /// The state that the code last returned; null if it runs in the store, where the box keeps it.
+    /// The state that the behaviour's code last returned; null if the behaviour runs on the site's box, which then
+    /// keeps the state.
     pub state: Value,
     /// The number of turns (runs of the code) that succeeded.
     pub turns: u64,
     /// The error of the latest turn that failed.
     pub last_error: Option<String>,
-    /// When that turn failed.
+    /// When the latest failed turn occurred.
     pub last_error_at: Option<String>,
 }
 
@@ -28,7 +29,7 @@ pub struct TwinBehaviour {
 pub struct BehaviourTest {
     /// The input that the code was called with.
     pub input: Value,
-    /// The output; null if there is none.
+    /// The output that the code returned; null if it returned none.
     pub output: Value,
     /// Why the turn would fail; null if the output is valid.
     pub error: Option<String>,
@@ -64,7 +65,7 @@ pub struct BehaviourLog {
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AcceptedMessage {
-    /// The id that the behaviour sees.
+    /// The message's id, as passed to the behaviour.
     pub id: String,
 }
 
@@ -73,7 +74,7 @@ pub struct AcceptedMessage {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct CallReply {
-    /// The output's `reply`; null if it has none.
+    /// The `reply` member of the behaviour's output; null if the output has no such member.
     pub reply: Value,
 }
 
@@ -82,6 +83,6 @@ pub struct CallReply {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct BehaviourRunner {
-    /// Why the process has no system call filter, or does not start; null if it is confined.
+    /// Why the process has no system call filter, or fails to start; null if it runs with the filter.
     pub unconfined: Option<String>,
 }

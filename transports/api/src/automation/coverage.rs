@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Whether values expire, and late readings and directly connected devices raise alarms.
+/// The cluster's coverage settings. Coverage enables the expiry of values, and alarms for lapses, late readings and
+/// directly connected devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -10,14 +11,14 @@ use serde::{Deserialize, Serialize};
 pub struct Coverage {
     /// Whether coverage is on.
     pub enabled: bool,
-    /// Whether a loss of coverage must be confirmed.
+    /// Whether a configuration change that causes a loss of coverage must be confirmed.
     pub explicit: bool,
-    /// Whether watches are accepted, and the lapses of binding limits open alarms.
+    /// Whether templates may define watches, and lapses of binding limits open alarms.
     #[serde(default)]
     pub limits: bool,
 }
 
-/// An alarm rule or a series that applies to a twin, or a binding limit with a lapse of its own.
+/// A twin paired with an alarm rule or series that applies to it, or with a binding limit that has its own lapse.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -27,16 +28,17 @@ pub struct CoveragePair {
     pub site: String,
     /// The twin's id.
     pub device_id: String,
-    /// `rule`, `series` or `limit`.
+    /// The kind of definition that the twin is paired with: `rule`, `series` or `limit`.
     pub kind: String,
     /// The name of the rule or series, or of the limit's template.
     pub name: String,
     /// The severity of a rule's alarm.
     pub severity: Option<String>,
-    /// Null if the pair is watched. Otherwise `pending`, `offline`, `unserved`, `silent`, `unknown`, `unreadable`,
-    /// `untagged`, `unrouted`, `unguarded`, `outside` or `unrecorded`. Later releases may add causes.
+    /// The cause of the lapse; null if the pair is watched. One of `pending`, `offline`, `unserved`, `silent`,
+    /// `unknown`, `unreadable`, `untagged`, `unrouted`, `unguarded`, `outside` or `unrecorded`. Later releases may add
+    /// causes.
     pub cause: Option<String>,
-    /// The details of the lapse, for people.
+    /// A human-readable explanation of the lapse.
     pub reason: Option<String>,
 }
 
@@ -48,6 +50,6 @@ pub struct CoveragePair {
 pub struct CoveragePairs {
     /// The pairs, ordered by twin.
     pub items: Vec<CoveragePair>,
-    /// The cursor of the next page; null on the last.
+    /// The cursor for the next page; null on the last page.
     pub next: Option<String>,
 }

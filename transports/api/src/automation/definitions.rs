@@ -22,18 +22,18 @@ pub struct DefinitionInCell {
     pub undelivered: Option<UndeliveredSteps>,
 }
 
-/// The steps of a policy in one cell that no receiver has accepted, nor their fallback, while their alarms are open,
-/// not muted and not acknowledged.
+/// A notification policy's undelivered steps in one cell. A step counts if neither its message nor the fallback's was
+/// accepted by a receiver, and its alarm is open, not muted and not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct UndeliveredSteps {
-    /// Number of such steps.
+    /// Number of undelivered steps.
     pub steps: u64,
-    /// Names the step that has been undelivered for the longest time.
+    /// A description of the step that has been undelivered for the longest time.
     pub oldest: String,
-    /// That time, in seconds.
+    /// How long the oldest step has been undelivered, in seconds.
     pub oldest_seconds: u64,
 }
 
@@ -53,7 +53,7 @@ pub struct SinkQueue {
     pub error: Option<String>,
     /// When deliveries started failing.
     pub failing_since: Option<String>,
-    /// The dropped items; null unless one was dropped within the last 24 hours.
+    /// Details of the dropped items; null unless an item was dropped within the last 24 hours.
     pub drops: Option<SinkDrops>,
 }
 
@@ -84,7 +84,7 @@ pub struct SinkTest {
     pub error: Option<String>,
 }
 
-/// A node's `--sink-hosts`.
+/// The hosts that a node allows sinks to connect to, as set by `--sink-hosts`.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SinkHosts {

@@ -8,10 +8,10 @@ use serde_json::Value;
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct EditPolicy {
-    /// JSON pointers to the desired properties that the store may edit.
+    /// JSON pointers to the desired properties that may be edited on the site's boxes.
     pub editable: Vec<String>,
-    /// JSON pointers to the desired properties that guard a person's edit: it is overruled if one has changed
-    /// meanwhile.
+    /// JSON pointers to the guard properties in `desired`. A person's edit is overruled if a guard property has changed
+    /// in the meantime.
     pub guards: Vec<String>,
     /// How long a box accepts handhelds' tokens while offline, as an ISO 8601 duration.
     pub offline_for: String,
@@ -25,13 +25,13 @@ pub struct PropertyEdit {
     pub path: String,
     /// The value on the box before the edit.
     pub from: Value,
-    /// The value that the store set.
+    /// The value that the edit set.
     pub to: Value,
     /// The value that the cluster had when the edit arrived; `…` if it exceeds 256 bytes.
     pub cluster: Value,
 }
 
-/// A change of `desired` that was made in the store.
+/// A change of `desired` that was made locally, on one of the site's boxes.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -40,9 +40,9 @@ pub struct SiteEdit {
     pub at: String,
     /// The twin.
     pub device_id: String,
-    /// The box.
+    /// The gateway (box) on which the edit was made.
     pub gateway: String,
-    /// The author, as the box names it: a token's name, `rule NAME` or `local program`.
+    /// The author, as reported by the box: a token's name, `rule NAME` or `local program`.
     pub by: String,
     /// `accepted` or `overruled`.
     pub state: String,
@@ -50,7 +50,7 @@ pub struct SiteEdit {
     pub reason: Option<String>,
     /// A human-readable explanation of the reason.
     pub detail: Option<String>,
-    /// The properties.
+    /// The properties that the edit changed.
     pub changes: Vec<PropertyEdit>,
 }
 

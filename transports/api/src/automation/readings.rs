@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct MessagesTaken {
-    /// Messages whose values their twins have.
+    /// Number of messages whose values were written to their twins.
     pub taken: u64,
-    /// Messages for no twin that the template feeds.
+    /// Number of messages whose twin does not exist, or does not receive messages through this template.
     pub unknown: u64,
-    /// Messages that the map could not read, or not whole.
+    /// Number of messages that the template's `messages` mapping could not read, in whole or in part.
     pub unreadable: u64,
-    /// The first 20 of those that were not taken.
+    /// The first 20 messages that were not accepted, each with the reason.
     pub problems: Vec<MessageProblem>,
 }
 
-/// A message that was not taken, or not whole.
+/// A message that was not accepted, or was accepted only in part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -27,32 +27,32 @@ pub struct MessageProblem {
     /// When the message arrived.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub at: String,
-    /// The id that the message names; null if it names none.
+    /// The device id in the message; null if the message contains none.
     pub device_id: Option<String>,
-    /// The reason.
+    /// Why the message was not fully accepted.
     pub reason: String,
 }
 
-/// The latest messages that were posted to a template and not taken.
+/// The latest messages that were posted to a template and not accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct MessageProblems {
-    /// Newest first, and one for each id.
+    /// The problems, newest first, at most one per device id.
     pub items: Vec<MessageProblem>,
 }
 
-/// How a twin's messages are read.
+/// The template that maps a twin's messages to values, and the errors of that mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct TwinMapping {
-    /// The template whose `messages` apply; null if none does.
+    /// The template whose `messages` mapping applies to the twin; null if there is none.
     pub template: Option<String>,
-    /// The number of messages and readings that the map could not read.
+    /// The number of messages and readings that the mapping could not read.
     pub unreadable: u64,
-    /// The latest of them.
+    /// The latest message or reading that the mapping could not read.
     pub last_problem: Option<MessageProblem>,
 }

@@ -3,16 +3,17 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What templates and rules say about a twin.
+/// A description of a twin's properties and alarm conditions, taken from templates and rules.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct TwinDescription {
-    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `labels` and `list`, each optional.
+    /// The description of each property, keyed by property: `title`, `unit`, `decimals`, `min`, `max`, `labels` and
+    /// `list`, each optional.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub properties: Value,
-    /// The `when` of each rule with an alarm, by the rule's name.
+    /// The `when` condition of each rule that opens an alarm, keyed by the rule's name.
     pub alarm_conditions: std::collections::BTreeMap<String, String>,
 }
 
@@ -22,11 +23,11 @@ pub struct TwinDescription {
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct DeviceKinds {
-    /// The templates with a title, by name.
+    /// The templates that have a title, ordered by name.
     pub items: Vec<DeviceKind>,
 }
 
-/// A template with a title.
+/// A kind of device, described by a template that has a title.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -36,24 +37,24 @@ pub struct DeviceKind {
     pub name: String,
     /// The template's title.
     pub title: String,
-    /// A query condition for the site's twins of this kind.
+    /// A query condition that selects the site's twins of this kind.
     pub condition: String,
-    /// The descriptions of properties, as for a twin.
+    /// The descriptions of the properties, in the same format as in a twin's description.
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub properties: Value,
 }
 
-/// The devices without a twin that a site's gateways have tried to serve in the last minute.
+/// The devices that have no twin and that a site's gateways have tried to serve in the last minute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct UnknownDevices {
-    /// Up to 64, by id.
+    /// Up to 64 devices, ordered by id.
     pub items: Vec<UnknownDevice>,
 }
 
-/// A device without a twin. Creating the twin in its site accepts it.
+/// A device that has no twin. To admit the device, create its twin in the site.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]

@@ -48,7 +48,7 @@ pub struct Change {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub start_at: Option<String>,
-    /// When the first twins were changed; null if none has been.
+    /// When the first twins were changed; null if no twin has been changed yet.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub begun_at: Option<String>,
     /// When the change ended; null if it has not ended.
@@ -63,7 +63,7 @@ pub struct Change {
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub settle: String,
-    /// How long a wave that has passed waits before it is judged again.
+    /// The soak time: how long a wave that has passed its check waits before it is checked again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub soak: Option<String>,
     /// True while the current wave waits for its soak time.
@@ -75,7 +75,7 @@ pub struct Change {
     /// True while the change is paused until its next wave is approved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaiting_approval: Option<bool>,
-    /// The longest wait for a wave's gateways to fetch the content.
+    /// The maximum time to wait for a wave's gateways to fetch the content.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefetch: Option<String>,
     /// True while the current wave waits for its gateways to fetch the content.
@@ -87,30 +87,31 @@ pub struct Change {
     /// The condition under which a twin counts as rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_if: Option<String>,
-    /// Twins that had no value where the change set content. A revert removes the property, and their devices keep
-    /// their current content. In the response to a revert, this counts twins of the reverted change. Omitted if zero.
+    /// Number of twins that had no previous value at the property where the change set content. A revert removes that
+    /// property, and their devices keep their current content. In the response to a revert, this counts twins of the
+    /// reverted change. Omitted if zero.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub without_previous: Option<u64>,
-    /// The sites that were asked to prefetch, with `by=site`.
+    /// The sites that were asked to prefetch the content. Returned only with `by=site`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefetched: Option<Vec<SitePrefetch>>,
     /// Number of twins selected so far.
     pub twins: u64,
-    /// Twin counts by state. When changes are listed, only the newest 20 have counts, if these are available within two
-    /// seconds.
+    /// Twin counts by state. When changes are listed, only the newest 20 have counts, and only if the counts are
+    /// available within two seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counts: Option<ChangeCounts>,
     /// The twins that a paused change would change next. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_wave: Option<ChangeNextWave>,
-    /// The counts for each site, with `by=site`.
+    /// The twin counts for each site. Returned only with `by=site`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sites: Option<Vec<ChangeSite>>,
     /// The first 100 twins whose devices have not applied the change. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub late: Option<Vec<LateDevice>>,
-    /// Up to 120 earlier counts, oldest first, each different from the previous one. They are kept in the active node's
-    /// memory, and reset when another node becomes active. Omitted when changes are listed.
+    /// Up to 120 earlier samples of the twin counts, oldest first, each different from the previous sample. They are
+    /// kept in the active node's memory, and reset when another node becomes active. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<Vec<ChangeSample>>,
 }
@@ -120,7 +121,7 @@ pub struct Change {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeState {
-    /// The change is waiting for its list to be uploaded.
+    /// The change is waiting for its twin list to be uploaded.
     Listing,
     /// The change starts at a later time.
     Scheduled,

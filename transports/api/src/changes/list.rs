@@ -45,7 +45,7 @@ pub struct ListReport {
     /// How each column was interpreted; empty if there are problems.
     #[cfg_attr(feature = "openapi", schema(inline))]
     pub columns: Vec<ListColumn>,
-    /// True if a line names content, such as a firmware.
+    /// True if a line refers to content, such as a firmware image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names_content: Option<bool>,
 }
@@ -82,11 +82,12 @@ pub struct ListOption {
 #[serde(rename_all = "camelCase")]
 pub struct ListColumn {
     pub header: String,
-    /// `id`, `site`, `key`, `value` or `ignored`.
+    /// The column's role: `id`, `site`, `key`, `value` or `ignored`.
     pub role: String,
     /// The property that the column refers to, such as `desired.price`.
     pub property: Option<String>,
-    /// `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first` or `month-first`.
+    /// How the column's cells are parsed: `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first` or
+    /// `month-first`.
     pub r#type: Option<String>,
     /// How the column's type was determined: by an `option`, from the `twins`' current values, or from the file's
     /// `cells`.

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct SitePrefetch {
     #[cfg_attr(not(feature = "openapi"), doc = "The site's id.")]
     pub site: String,
-    /// Connected gateways that have all of the content.
+    /// Number of connected gateways that have the complete content.
     pub complete: u32,
-    /// Connected gateways that can fetch content.
+    /// Number of connected gateways that can fetch content.
     pub gateways: u32,
 }
 
@@ -45,32 +45,32 @@ pub struct ChangeSample {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChangeCounts {
-    /// Not changed yet.
+    /// Twins that have not been changed yet.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub waiting: u64,
-    /// Changed, but not yet delivered to the device's gateway.
+    /// Twins that were changed, but whose new values have not yet reached the device's gateway.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub pending: u64,
-    /// Delivered to the device's gateway.
+    /// Twins whose new values were delivered to the device's gateway.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub delivered: u64,
-    /// Applied by the device.
+    /// Twins whose device has applied the change.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub applied: u64,
-    /// Rejected by the device, refused by a filter or a document rule, matched by `failedIf`, or content that was not
-    /// confirmed in time.
+    /// Twins whose change was rejected by the device or refused by a filter or a document rule, twins that match
+    /// `failedIf`, and twins whose device did not confirm new content in time.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub rejected: u64,
-    /// All of the change's values have since been overwritten by other writes.
+    /// Twins in which all of the change's values have since been overwritten by other writes.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub superseded: u64,
-    /// The twin was deleted, or belongs to another site now.
+    /// Twins that were deleted, or that now belong to another site.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub gone: u64,

@@ -40,11 +40,11 @@ pub struct DeviceKeysRotated {
 pub struct GroupCredential {
     /// The credential's name.
     pub name: String,
-    /// `key` or `ca`.
+    /// The kind of credential: `key` or `ca`.
     pub kind: String,
-    /// The pattern of the ids that it admits.
+    /// The pattern of the device ids that the credential admits.
     pub ids: String,
-    /// The sites whose devices it admits; empty for all sites.
+    /// The sites whose devices the credential admits; empty for all sites.
     pub sites: Vec<String>,
     /// The CA's common name.
     pub ca_name: Option<String>,
@@ -68,19 +68,19 @@ pub struct MqttDevice {
     pub id: String,
     /// The device's site.
     pub site: String,
-    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other. Absent if
-    /// the device authenticates with a certificate.
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other device.
+    /// Absent if the device authenticates with a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
     #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
     pub certificate_sha256: Option<String>,
-    /// `enabled` or `disabled`.
+    /// The device's status: `enabled` or `disabled`.
     #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub status: Option<String>,
 }
 
-/// A thing, and a certificate that may access its shadow.
+/// An AWS thing (device), and a certificate that may access its device shadow.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]

@@ -30,13 +30,13 @@ pub struct Gateway {
     /// When the gateway's old credentials expire; null if no old credentials are valid.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub old_key_until: Option<String>,
-    /// When the gateway was last seen since this node started.
+    /// When the gateway was last seen. Only contacts since this node started are known.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub last_seen: Option<String>,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
     /// Whether the gateway refuses to connect because it has reported to a later lineage of this cluster, such as a
-    /// test restore of a backup.
+    /// cluster that was restored from a backup as a test.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub left_for_later_lineage: bool,
@@ -67,14 +67,14 @@ pub struct GatewayStatus {
     pub backlog_bytes: u64,
     /// Capacity of the outbox in bytes.
     pub backlog_bytes_max: u64,
-    /// Messages that the node refused permanently.
+    /// Number of messages that the node refused permanently.
     pub dead_letters: u64,
     /// Number of attached devices.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub devices: u64,
-    /// Age of the oldest message in the outbox, counted from the gateway's start at the earliest; null if the outbox is
-    /// empty.
+    /// How long the oldest message has waited in the outbox, including time before a restart of the gateway; null if
+    /// the outbox is empty.
     pub oldest_message_ms: Option<u64>,
     /// Load average over one minute; null if the operating system does not report it.
     pub load_average: Option<f64>,
@@ -94,10 +94,10 @@ pub struct GatewayStatus {
     pub battery_percent: Option<u8>,
     /// Whether the gateway is running on battery.
     pub on_battery: Option<bool>,
-    /// Number of devices with messages queued here while another gateway serves them; null if the gateway's release
-    /// does not report this.
+    /// Number of devices that have messages queued on this gateway while another gateway serves them; null if the
+    /// gateway's release does not report this.
     pub devices_elsewhere: Option<u16>,
-    /// Number of devices whose messages are queued until they are registered; null if the gateway's release does not
-    /// report this.
+    /// Number of unregistered devices whose messages are queued until the devices are registered; null if the gateway's
+    /// release does not report this.
     pub devices_unregistered: Option<u16>,
 }

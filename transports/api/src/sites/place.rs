@@ -16,10 +16,11 @@ pub struct Place {
     /// The cell that the site is moving to; null if it is not moving. During a move, its gateways buffer reports, and
     /// requests for the site are refused with a `Retry-After`.
     pub moving: Option<String>,
-    /// Why the site was moved; or `stayed: ` followed by why its latest move was cancelled.
+    /// Why the site was moved. If its latest move was cancelled, `stayed: ` followed by the reason for the
+    /// cancellation.
     pub reason: Option<String>,
-    /// How the cell was chosen. `default`: not chosen yet; `nearest`: by automatic placement; `pinned`: by an operator,
-    /// and the site stays there.
+    /// How the cell was chosen. `default`: no choice has been made yet; `nearest`: by automatic placement; `pinned`: by
+    /// an operator, so the site is not moved automatically.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(example = "nearest", required))]
     pub why: String,
@@ -38,10 +39,10 @@ pub struct PlaceExplanation {
     pub rule: String,
     /// A human-readable explanation of the decision.
     pub detail: String,
-    /// The gateway that measured the round-trip times; null if none has, in which case only the time to the current
-    /// leader is known.
+    /// The gateway that measured the round-trip times. Null if no gateway has measured them; only the round-trip time
+    /// to the current leader is then known.
     pub measured_by: Option<String>,
-    /// Time of that measurement.
+    /// When the round-trip times were measured.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub measured_at: Option<String>,
     /// The round-trip times from the site to each cell.

@@ -17,21 +17,23 @@ pub struct Sites {
     pub missing: Vec<MissingCell>,
 }
 
-/// Whether a site is planned, closed or archived. Dates are local.
+/// A site's calendar: whether the site is planned, closed or archived. Dates are in the site's time zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SiteCalendar {
-    /// Until this day, such as `2027-03-01`, the site's alarms notify nobody.
+    /// The site's opening day, such as `2027-03-01`. Until that day, the site's alarms notify nobody.
     pub opens: Option<String>,
     /// The first and the last day of a closure, such as `2027-08-02..2027-08-15`.
     pub closed: Option<String>,
     /// The devices whose alarms notify nobody during the closure: a condition, or `all`.
     pub off: Option<String>,
-    /// The site leaves the overview while it has no problem. This silences nothing.
+    /// Whether the site is archived. An archived site is hidden from the overview while it has no problem. Archiving
+    /// silences no alarms.
     #[serde(default)]
     pub archived: bool,
-    /// `twinctl config apply` made the latest edit, and undoes it if the folder does.
+    /// Whether `twinctl config apply` made the calendar's latest edit. If so, it also clears settings that are later
+    /// removed from the configuration folder.
     #[serde(default)]
     pub from_folder: bool,
 }
@@ -48,10 +50,10 @@ pub struct Site {
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub tags: serde_json::Map<String, serde_json::Value>,
-    /// The IANA time zone. Absent if the site has none, and uses UTC.
+    /// The IANA time zone. Absent if none is set, in which case the site uses UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// Absent if nothing is set.
+    /// The site's calendar; absent if none of its settings is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub calendar: Option<SiteCalendar>,
@@ -71,11 +73,12 @@ pub struct Site {
     /// The site's placement; present only if there are several cells.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
-    /// Increases with each move of the site.
+    /// A counter that increases each time the site moves to another cell.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub epoch: u64,
-    /// Whether the site is being deleted with its twins and gateways, and so accepts no new ones.
+    /// Whether the site is being deleted, together with its twins and gateways. Such a site accepts no new twins or
+    /// gateways.
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub deleting: bool,
@@ -141,16 +144,16 @@ pub struct Uplink {
     /// When the shared uplink last moved to another gateway.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub since: Option<String>,
-    /// The reason for that change: `free`, `pinned`, `holder-silent`, `reached-by-more`, `holder-left`,
+    /// Why the shared uplink last moved: `free`, `pinned`, `holder-silent`, `reached-by-more`, `holder-left`,
     /// `holder-removed` or `mode-changed`. More values may be added.
     pub why: Option<String>,
     /// Number of direct connections from the site's gateways to the node; null in a response from a standby
     /// (`consistency=stale`).
     #[cfg_attr(feature = "openapi", schema(required))]
     pub connections: Option<usize>,
-    /// The reason why the gateway in `proxy` does not hold the uplink: it has no `session`, no `lan-address` (LAN
-    /// settings, and an address that it can listen on), or is `reached-by-fewer` of its neighbours than the holder;
-    /// null if no reason is known.
+    /// Why the gateway in `proxy` does not hold the uplink. `session`: it has no session. `lan-address`: it lacks LAN
+    /// settings or an address that it can listen on. `reached-by-fewer`: fewer neighbours reach it than reach the
+    /// holder. Null if no reason is known.
     #[cfg_attr(feature = "openapi", schema(example = "lan-address"))]
     pub proxy_lacks: Option<String>,
 }
@@ -170,9 +173,10 @@ pub enum UplinkMode {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
-    /// `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`,
-    /// `late`, `partly-offline`, `held`, `refused-devices`, `renamed-devices`, `backlog` or `uplink-not-shared`. Later
-    /// releases may add kinds. A site whose first kind is `planned`, `closed` or `archived` needs no attention.
+    /// The kind of problem: `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`,
+    /// `damaged-twins`, `rejected`, `late`, `partly-offline`, `held`, `refused-devices`, `renamed-devices`, `backlog`
+    /// or `uplink-not-shared`. Later releases may add kinds. A site needs no attention if its first problem has the
+    /// kind `planned`, `closed` or `archived`.
     pub kind: String,
     /// Number of affected gateways, devices, alarms or messages.
     #[serde(default)]
@@ -183,10 +187,10 @@ pub struct SiteProblem {
     pub since: Option<String>,
     /// An affected device.
     pub device_id: Option<String>,
-    /// For `alarms`: the highest severity.
+    /// For the kind `alarms`: the highest severity among the alarms.
     pub severity: Option<String>,
-    /// The problem and its cause, for people.
+    /// A human-readable description of the problem and its cause.
     pub message: String,
-    /// What to do about it.
+    /// How to resolve the problem.
     pub remedy: String,
 }

@@ -1,8 +1,8 @@
-//! Admits contents into the cache: at startup the contents already on disk, and then the wanted contents, one at a
+//! Admits contents into the cache: first the contents found on disk at startup, and then the wanted contents, one at a
 //! time.
 //!
-//! Contents are evicted only to admit a new content, never at startup: until the application has passed in its twins,
-//! the cache does not know which contents they reference.
+//! Contents are evicted only to admit a new content, never at startup: until the application has passed its twins'
+//! `desired` to the cache, the cache does not know which contents they reference.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,8 +19,8 @@ use crate::shared::CacheShared;
 use crate::state::{CacheState, Urgency, Wanted};
 use crate::stored::{StoredContent, charge, remove};
 
-/// Name of the file that lists the contents, least recently used first, as of a recent admission. Unlisted contents are
-/// newer. File timestamps are useless on a box without a clock.
+/// Name of the file that lists the contents, least recently used first, as of a recent admission. Unlisted contents
+/// count as more recently used. File timestamps cannot give this order, because a box may have no clock.
 const ORDER_FILE: &str = "order";
 
 const HASH_BYTES: usize = size_of::<ContentId>();

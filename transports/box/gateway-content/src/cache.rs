@@ -1,4 +1,4 @@
-//! The handle that an application holds.
+//! `ContentCache`, the application's handle to the cache.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

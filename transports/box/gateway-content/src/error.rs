@@ -32,7 +32,7 @@ pub enum ContentError {
     /// The cache's files cannot be read or written.
     #[error("cannot use the content cache: {0}")]
     Disk(String),
-    /// The content has no valid signature by the key, or the key is malformed.
+    /// The content has no valid signature by the given public key, or that key is malformed.
     #[error("cannot verify the content's signature: {0}")]
     Signature(String),
 }

@@ -1,4 +1,4 @@
-//! A complete content, and the check of its signature.
+//! `ContentFile`: a fully downloaded content, and the verification of its signature.
 
 use std::fmt;
 use std::path::Path;

@@ -10,13 +10,13 @@ pub const CONTENTS_MAX: usize = 4096;
 /// How many times the LRU order is saved during one full turnover of the cache. Each save lists all contents; a restart
 /// loses the accesses since the last save.
 pub(crate) const ORDER_SAVES: usize = 16;
-/// Bytes charged against the size limit for each content, besides its data and hashes: a partly used block for each of
-/// its two files.
+/// Per-content overhead charged against the cache's size limit, in addition to the data and hashes: one partly used
+/// disk block for each of the content's two files.
 pub const OVERHEAD_BYTES: u64 = 8192;
 /// Number of chunks written between two syncs of a growing file, and so the maximum number of chunks to verify after a
 /// power cut.
 pub const SYNC_EVERY_CHUNKS: u32 = 16;
-/// Maximum number of bytes of a file that a reader holds in memory.
+/// Maximum number of bytes of a content file that a reader buffers in memory.
 pub const READ_BYTES: usize = 32 * 1024;
 
 /// Interval at which the background tasks look for work.
@@ -56,12 +56,13 @@ pub const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a neighbour is avoided after a failure, and how long it is remembered after the node last listed it.
 pub const NEIGHBOUR_MEMORY: Duration = Duration::from_secs(60);
 
-/// Maximum number of contents that readers may wait for and that no twin of this gateway references.
+/// Maximum number of contents that are wanted only because a reader requested them, and that no twin of this gateway
+/// references.
 pub const REQUESTS_MAX: usize = 32;
 /// How long a content that no twin references stays wanted after a reader last waited for it. Longer than
 /// [`STALL_TIMEOUT`], so that a retry resumes the transfer.
 pub const REQUEST_LASTS: Duration = Duration::from_secs(120);
-/// How long a reader waits for the node to send a content's index. Equal to the timeout of one request.
+/// How long a reader waits for the node to send a content's index. Equal to the timeout of one request to the node.
 pub const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response is aborted after this long without progress in either the download or the client's reading.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,7 +72,7 @@ pub const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of connections per IP address: a quarter of the total, and eight times as many as a neighbour opens.
 /// Further connections are closed.
 pub const HOST_CONNECTIONS_MAX: usize = CONNECTIONS_MAX / 4;
-/// Longest wait for a request's head, also on an idle connection.
+/// Timeout for receiving an HTTP request's head. Also applies to an idle connection.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a request head, and of a connection's write buffer, in bytes.
 pub const HTTP_BUFFER_BYTES: usize = 16 * 1024;

@@ -33,7 +33,7 @@ pub(crate) struct CacheShared {
     pub(crate) copied_bytes: AtomicU64,
     pub(crate) admission_wake: Notify,
     pub(crate) transfers_wake: Notify,
-    /// Notifies all waiters when an admission has ended.
+    /// Notifies all waiters when an attempt to admit a content into the cache has ended.
     pub(crate) admission_ended: Notify,
 }
 

@@ -41,8 +41,8 @@ pub(crate) struct CacheState {
     /// The eviction candidates: stored contents that no twin references, least recently used first. Wanted or pinned
     /// contents come last.
     to_evict: Ranking<(bool, u64)>,
-    /// Total bytes that the `stored` contents count against the size limit. `missing_bytes` is the total that they have
-    /// yet to download.
+    /// Total bytes that the `stored` contents count against the size limit. `missing_bytes` is the total number of
+    /// their bytes that are not downloaded yet.
     charged_bytes: u64,
     missing_bytes: u64,
     /// Number of admissions since the LRU order was last saved.
@@ -122,7 +122,7 @@ impl CacheState {
         self.prefetch.iter().copied().filter(is_complete).collect()
     }
 
-    /// Adds a content that is not stored yet.
+    /// Adds a newly admitted or loaded content, which must not be in the cache already.
     pub(crate) fn insert(&mut self, stored: StoredContent) {
         let id = stored.id;
         self.uses += 1;

@@ -26,7 +26,7 @@ use crate::{line, neighbour};
 
 #[derive(Default)]
 struct Transfers {
-    /// A task ends with `Ok(false)` if its neighbour has failed.
+    /// The running transfer tasks. A task returns `Ok(false)` if the neighbour that it copies from has failed.
     tasks: JoinSet<(ContentId, Result<bool, ContentError>)>,
     running: HashMap<ContentId, Running>,
     /// Each neighbour's address, and when the node last listed the neighbour. Neighbours are remembered because a new
@@ -34,10 +34,10 @@ struct Transfers {
     neighbours: BTreeMap<GatewayName, (SocketAddr, Instant)>,
     /// The neighbours that have failed, and when.
     avoided: BTreeMap<GatewayName, Instant>,
-    /// The avoided neighbours that have failed more than once. The other avoided neighbours are retried before the
-    /// uplink is used, since they may have restarted.
+    /// The neighbours in `avoided` that have failed more than once. A neighbour that has failed only once may just have
+    /// restarted, so it is retried before the uplink is used.
     given_up: BTreeSet<GatewayName>,
-    /// When the neighbours were last queried for each waiting content.
+    /// For each content that waits for a source, when the neighbours were last queried for it.
     searched: HashMap<ContentId, Instant>,
     /// The local address of the route to the node.
     route: Option<IpAddr>,
@@ -199,8 +199,8 @@ impl Transfers {
                 (Some(name), Some(address))
             }
             ContentSource::Node if self.running.values().all(|running| running.neighbour.is_some()) => (None, None),
-            // Start nothing: the node said to wait, or another fetch from the node is running, whose end triggers the
-            // next poll.
+            // Start no transfer: the node said to wait, or another fetch from the node is running. The end of that
+            // fetch triggers the next poll.
             ContentSource::Node | ContentSource::Wait => return,
         };
         let shared = Arc::clone(shared);
@@ -255,7 +255,7 @@ fn want(wanted: &Wanted, state: WantState) -> Want {
     Want { content: wanted.claim.content, have_bytes, is_prefetch: wanted.urgency == Urgency::Prefetch, state }
 }
 
-/// Converts a content's failure into a report for the node, if operators should see it.
+/// Converts a content's failure into a status report for the node, if operators should see the failure.
 fn failed_want(wanted: &Wanted) -> Option<Want> {
     let state = match wanted.failure.as_ref()?.0 {
         ContentError::NotNamed => WantState::Denied(Denial::NotNamed),

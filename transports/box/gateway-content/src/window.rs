@@ -74,8 +74,8 @@ impl LineWindow {
 
         let idle = self.minima.iter().min().copied().unwrap_or(round_trip);
         if round_trip > idle + QUEUE_DELAY_TARGET {
-            // Shrink at most once per round trip: earlier pieces were delayed by the queue that the previous window
-            // caused.
+            // Shrink at most once per round trip: pieces sent before the last shrink were delayed by the queue that the
+            // previous, larger window caused.
             if piece.sent_at >= self.shrunk_at {
                 self.bytes = (self.bytes / 4 * 3).max(PIECE_BYTES_MIN);
                 self.shrunk_at = now;

@@ -3,10 +3,10 @@
 //!
 //! - A device is in reach if this gateway has heard it (received a message from it) within the last minute. The attach
 //!   request then carries the other gateway's attachment number, which makes the node allow the takeover.
-//! - For any other device the node decides, based on whether the other gateway is still connected. The attach is
-//!   retried with exponential backoff, at least once a minute.
-//! - Messages received long before this gateway reconnects after an outage cause no takeover, even if the application
-//!   repeats `attach`: they would overwrite newer reports.
+//! - For a device that is not in reach, the node decides, based on whether the other gateway is still connected. The
+//!   attach is retried with exponential backoff, at least once a minute.
+//! - When this gateway reconnects after an outage, messages that it received long before the reconnect cause no
+//!   takeover, even if the application repeats `attach`: they would overwrite newer reports.
 //! - **No ping-pong:** a gateway that loses a device backs off, twice as long each time. So two gateways that both hear
 //!   a device swap it less and less often. The backoff resets if the device returns much later.
 
@@ -30,13 +30,13 @@ pub(crate) struct DeviceContention {
     last_message: LastMessage,
     /// After losing the device, the gateway does not ask to attach it before this time.
     yields_until: Duration,
-    /// The last backoff delay after losing the device.
+    /// The most recent backoff delay that was applied after losing the device to another gateway.
     loss_pause: Duration,
-    /// The last backoff delay after a refused attach.
+    /// The most recent backoff delay that was applied after the node refused an attach.
     ask_pause: Duration,
 }
 
-/// The time of the device's last message since this gateway attached or lost the device.
+/// When this gateway last received a message from the device. Reset when the gateway attaches or loses the device.
 #[derive(Clone, Copy, Debug, Default)]
 enum LastMessage {
     #[default]

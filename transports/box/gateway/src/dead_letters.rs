@@ -15,7 +15,7 @@ pub enum ReplayError {
     /// The dead letter was not replayed and, if it exists, is still kept.
     #[error(transparent)]
     NotReplayed(#[from] NotReplayed),
-    /// The disk failed, so it is unknown which of the two the outbox holds: the dead letter or the replayed message.
+    /// The disk failed, so it is unknown whether the outbox holds the dead letter or the replayed message.
     #[error(transparent)]
     Disk(ReportError),
 }

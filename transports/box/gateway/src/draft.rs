@@ -35,12 +35,12 @@ pub struct Report {
     /// A merge patch of the twin's `reported` section: `null` removes a property, and arrays are replaced whole. The
     /// `Arc` lets several reports share a patch without copying it.
     pub patch: Arc<Value>,
-    /// The report's position in the source that it was read from, such as a file, if any.
+    /// The report's position in its source, such as a file, if it was read from a source.
     pub source: Option<SourcePosition>,
 }
 
-/// A position in a source of reports, stored atomically with the report. After a crash, resume the source from
-/// [`crate::Gateway::position`], so that no row takes effect twice.
+/// A position in a source of reports, stored atomically with the report. After a crash, resume reading the source from
+/// [`crate::Gateway::position`], so that no report takes effect twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePosition {
     /// The source's name, such as a file name. At most 256 bytes.
@@ -124,7 +124,7 @@ impl Observation {
     }
 }
 
-/// The slow path, for patches that the fast path declines, such as those with new paths or rule violations.
+/// Validates and encodes a patch that the fast path cannot handle, such as a patch with new paths or a rule violation.
 fn encode_checked(
     patch: Value,
     dictionary: &RwLock<PathDictionary>,

@@ -84,8 +84,8 @@ impl Gateway {
     }
 
     /// Like [`Gateway::open`], but resumes from the desired state that the application has stored: for each device, the
-    /// version and value of its latest [`DesiredChange`](crate::DesiredChange). The node then sends only later changes,
-    /// and `twind restore --hold` protects these values across the gateway's restarts.
+    /// version and value of its latest [`DesiredChange`](crate::DesiredChange). The node then sends only later changes.
+    /// After `twind restore --hold`, devices keep these values even if the gateway has restarted.
     pub fn open_with_desired(
         options: Options,
         stored: Vec<(TwinId, crate::Version, crate::Value)>,
@@ -154,8 +154,8 @@ impl Gateway {
         Self::begin(LocalOptions {
             disk: Arc::new(DirectoryDisk::new(state_dir)),
             rules: CoreSettings {
-                // Effectively unlimited, because the application may have filled the outbox under any size limit of its
-                // own.
+                // Effectively unlimited, because the size limit with which the application filled the outbox is unknown
+                // here.
                 cap_bytes: 1 << 50,
                 coalesce: false,
                 send_before_durable: false,
@@ -252,10 +252,10 @@ impl Gateway {
     /// Returns why the node refuses a device: it is not registered, or belongs to another site. The gateway keeps
     /// retrying the device.
     ///
-    /// Refused devices share a sixteenth of the outbox. Beyond that, a call whose messages all belong to refused
-    /// devices fails with [`ReportError::Invalid`], and their oldest messages become dead letters. Beyond 1,024 refused
-    /// devices, the gateway forgets each additional device until its next message. Devices passed to
-    /// [`Gateway::attach`] are forgotten only to make room for a new device.
+    /// Refused devices share a sixteenth of the outbox. Once that share is full, a call whose messages all belong to
+    /// refused devices fails with [`ReportError::Invalid`], and those devices' oldest messages become dead letters.
+    /// Beyond 1,024 refused devices, the gateway forgets each additional device until its next message. Devices passed
+    /// to [`Gateway::attach`] are forgotten only to make room for a new device.
     pub fn refusal(&self, twin: &TwinId) -> Option<Refusal> {
         self.shared.core.lock().twin(twin)?.registration.refusal().cloned()
     }
@@ -287,8 +287,8 @@ impl Gateway {
         *self.shared.methods.fallback.write() = Some(Arc::new(move |call| Some(Box::pin(handler(call)?))));
     }
 
-    /// Sets the gateway's signal strength and battery state. Operators see the values from the next heartbeat until
-    /// they are set again. If a value is out of range, returns an error and changes nothing.
+    /// Sets the gateway's signal strength and battery state. The values are sent to the node with the next heartbeat,
+    /// and apply until they are set again. If a value is out of range, returns an error and changes nothing.
     pub fn set_health(&self, health: GatewayHealth) -> Result<(), HealthError> {
         let mut checked = Health::default();
         health.put_into(&mut checked);
@@ -331,8 +331,8 @@ impl Gateway {
     pub async fn shutdown(&self) -> bool {
         let is_reachable = self.shared.with(|core, now| {
             core.closing = true;
-            // The node counts as reachable if the session has only just ended, since the relaying gateway may be
-            // stopping too. Another route is then found soon, so draining is still worth trying.
+            // The node counts as reachable if the session has only just ended: the cause may be that the relaying
+            // gateway is stopping too. This gateway then soon finds another route, so draining is still worth trying.
             let has_just_left = |left_at| now.saturating_sub(left_at) < self.running.drain_timeout;
             core.session.is_some() || core.left_at.is_some_and(has_just_left)
         });

@@ -32,7 +32,7 @@ pub struct HttpProxy {
     authorization: String,
 }
 
-/// The URL of an [`HttpProxy`] is invalid. The error does not quote it, since it may hold a password.
+/// The URL of an [`HttpProxy`] is invalid. The error omits the URL, which may contain a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an HTTP proxy must be http://[USER:PASSWORD@]HOST:PORT, in at most {HTTP_PROXY_URL_BYTES_MAX} bytes")]
 #[non_exhaustive]

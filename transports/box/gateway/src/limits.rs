@@ -5,8 +5,8 @@ use std::time::Duration;
 /// Bytes preallocated at the beginning of the outbox file, so that the gateway has the dozen pages that it needs to
 /// start even on a full disk. redb's initial file is larger, but sparse.
 pub const OUTBOX_KEPT_BYTES: u64 = 1024 * 1024;
-/// Maximum bytes of writes buffered in memory while a file is being opened, until it is verified to be an outbox. Crash
-/// repair writes a few pages.
+/// Maximum bytes of writes buffered in memory while a file is being opened and is not yet verified to be an outbox.
+/// redb's repair after a crash writes only a few pages.
 pub const HELD_BACK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of devices per gateway, which is the node's limit per session.
 pub const TWINS_MAX: usize = twin_transports::limits::SESSION_TWINS_MAX;
@@ -14,12 +14,12 @@ pub const TWINS_MAX: usize = twin_transports::limits::SESSION_TWINS_MAX;
 pub const OUTBOX_BYTES_MAX_DEFAULT: u64 = 64 * 1024 * 1024;
 /// Minimum outbox size limit: enough for a few documents of maximum size.
 pub const OUTBOX_BYTES_MIN: u64 = 256 * 1024;
-/// Bytes charged per message on top of its encoded size, for its index entry and its share of the B-tree. This makes
-/// the outbox size limit bound memory too.
+/// Bytes charged per message on top of its encoded size, for its index entry and its share of the B-tree. With this
+/// overhead, the outbox size limit also bounds memory use.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 /// Outbox usage, in percent, above which a twin's unsent reports are merged.
 pub const COALESCE_FROM_PERCENT: u64 = 80;
-/// Outbox usage, in percent, above which the reports of monitored devices are merged too. It is below the 93.75 % usage
+/// Outbox usage, in percent, above which the reports of monitored devices are merged too. Lower than 93.75 %, the usage
 /// at which reports are refused.
 pub const COALESCE_MONITORED_FROM_PERCENT: u64 = 90;
 /// Scarcity of the flash budget, from 0 to 1, above which an offline gateway merges monitored devices' reports too.
@@ -33,8 +33,8 @@ pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
 /// Number of newer rows after which a row counts as long-lived. The outcomes of its settled (acked, merged or
 /// dead-lettered) messages are then written with the next commit, instead of when the writer is idle.
 pub const LINGER_CHUNKS: u64 = 32;
-/// Compaction threshold, as a divisor of the outbox size limit: rows are compacted once the messages that have left the
-/// outbox but still occupy rows exceed 1/N of the limit.
+/// Compaction threshold, as a divisor of the outbox size limit: rows are compacted once the settled messages still
+/// stored in them exceed 1/N of the limit.
 pub const GARBAGE_PART: u64 = 8;
 /// Maximum number of rows compacted at a time, which bounds the work per call.
 pub const REWRITES_MAX: usize = 8;
@@ -46,12 +46,12 @@ pub const DICTIONARY_BYTES_MAX: usize = 128 * 1024;
 pub const WINDOW_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum bytes waiting for one commit. Beyond this, callers wait, since flash writes only megabytes per second.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Default for `Options::patience_max`: the maximum time that a row waits for an acknowledgement before it is written
-/// to disk. The wait is this long only for a nearby but busy node, and it avoids needless flash writes.
+/// Default for `Options::patience_max`: the maximum time that a row's write is delayed, so that an acknowledgement can
+/// make the flash write unnecessary. The delay reaches this maximum only with a nearby but busy node.
 pub const PATIENCE_MAX_DEFAULT: Duration = Duration::from_millis(250);
-/// Minimum time that a row waits for an acknowledgement before it is written, if it waits at all. A node that usually
-/// responds within 1 ms may stall for 20 ms, for example on a throttled virtual machine, and writing during the stall
-/// only slows both sides.
+/// Minimum time that a row's write is delayed to wait for an acknowledgement, if it is delayed at all. A node that
+/// usually responds within 1 ms may stall for 20 ms, for example on a throttled virtual machine, and writing during the
+/// stall only slows both sides.
 pub const PATIENCE_MIN: Duration = Duration::from_millis(25);
 /// Maximum round-trip or acknowledgement time at which a node counts as nearby: about half the duration of a commit on
 /// flash.
@@ -64,8 +64,8 @@ pub const ACK_TIME_STEP: Duration = Duration::from_millis(1);
 pub const QUICK_REPAIR_FROM_BYTES: u64 = 16 * 1024 * 1024;
 /// Size of the outbox file's page cache. Appends touch few pages.
 pub const OUTBOX_CACHE_BYTES: usize = 8 * 1024 * 1024;
-/// How long removals of acknowledged messages wait to share a commit with an append. A commit just for removals costs
-/// as much as a commit of many messages, and a removal lost in a crash only causes a resend.
+/// How long the removal of acknowledged messages is deferred, so that it can share a commit with an append. A commit
+/// just for removals costs as much as a commit of many messages, and a removal lost in a crash only causes a resend.
 pub const IDLE_FLUSH_AFTER: Duration = Duration::from_millis(500);
 
 /// Interval between retries of a write that found the disk full.
@@ -78,17 +78,18 @@ pub const DISK_BLOCK_BYTES: u64 = 4096;
 /// written.
 pub const UNWRITTEN_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Maximum number of a device's queued messages that the admission check scans for one that waits for a disk write. If
-/// the device has more unsent messages than this, the check assumes that a write is needed.
+/// Maximum number of a device's queued messages that the admission check scans, looking for a message that is held for
+/// a disk write. If the device has more unsent messages than this, the check assumes that a write is needed.
 pub const HELD_LOOK_MAX: usize = 64;
 /// Minimum daily flash budget: enough for a few dozen restarts and a few hundred commits.
 pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
 /// The flash budget counts as low once less than 1/N of it is left.
 pub const FLASH_SCARCE_PART: i64 = 2;
-/// The last 1/N of the daily flash budget is reserved for events and alarms: reports that need a write are then
-/// refused.
+/// The last 1/N of the daily flash budget is reserved for events and alarms. Once only this reserve is left, reports
+/// that need a write are refused.
 pub const FLASH_RESERVE_PART: i64 = 8;
-/// The remaining flash budget is saved each time 1/N of it has been used. Each save costs one page.
+/// The remaining flash budget is saved each time another 1/N of the daily budget has been used. Each save writes one
+/// page.
 pub const FLASH_STEP_PART: i64 = 64;
 /// Maximum time that a caller waits for a busy or distant node's acknowledgement, to avoid a write while the flash
 /// budget is low.
@@ -124,8 +125,8 @@ pub const CARRIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Approximate maximum time by which data in flight on a relayed session may delay an alarm.
 pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Default number of batches that may be in flight regardless of their size. Each further batch needs at least
-/// [`WORTHWHILE_MESSAGES`] messages. The number is 1 if the quickest ack took no longer than [`GATHER_MAX`], and higher
-/// on a high-latency link.
+/// [`WORTHWHILE_MESSAGES`] messages. The actual number is 1 if the quickest ack took no longer than [`GATHER_MAX`], and
+/// above this default on a high-latency link.
 pub const EAGER_BATCHES: usize = 2;
 /// On a high-latency link, the shortest ack time divided by this interval gives the number of small batches allowed in
 /// flight, so that reports do not wait for earlier acks.
@@ -143,21 +144,22 @@ pub const ATTACHES_IN_FLIGHT_MAX: usize = 16;
 
 /// Base reconnect delay: about the time that a node takes to restart.
 pub const RECONNECT_BASE: Duration = Duration::from_millis(50);
-/// Upper bound on the reconnect delay just after losing the node. The bound later grows to a quarter of the time
-/// offline.
+/// Upper bound on the reconnect delay just after the connection to the node is lost. The bound later grows to a quarter
+/// of the time offline.
 pub const RECONNECT_CAP_MIN: Duration = Duration::from_millis(500);
 /// Maximum delay of the reconnect backoff. At this delay, counting the duration of each attempt, 5,000 gateways make
 /// about 130 to 200 attempts per second on an offline node.
 pub const RECONNECT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of nodes that a gateway remembers: several times the size of a typical cluster.
 pub const NODES_MAX: usize = 16;
-/// Maximum length of a node address: a host name has at most 253 bytes, and a port 5.
+/// Maximum length of a node address: a host name has at most 253 bytes, and a port at most 5 digits.
 pub const NODE_ADDRESS_BYTES_MAX: usize = 260;
 /// Maximum size of `nodes.json`: enough for the maximum number of nodes with the longest names, and a CA.
 pub const NODES_FILE_BYTES_MAX: u64 = 32 * 1024;
 /// Maximum number of addresses tried in one search for the active node: two per node.
 pub const ADDRESSES_MAX: usize = 2 * NODES_MAX;
-/// Delay before also trying the next address while the previous one has not responded: a few round trips.
+/// How long the gateway waits for a node address to respond before it tries the next address in parallel: a few round
+/// trips.
 pub const NEXT_NODE_AFTER: Duration = Duration::from_millis(300);
 /// TCP is tried alongside QUIC once a node has not responded over QUIC for this long, across all attempts.
 pub const QUIC_SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -169,15 +171,16 @@ pub const QUIC_AGAIN_MIN: Duration = Duration::from_secs(10);
 pub const QUIC_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
 /// How long a session whose stream has ended waits for the close reason, which may arrive just afterwards.
 pub const REASON_PAUSE: Duration = Duration::from_millis(100);
-/// Minimum time that a node gets from `Hello` to `Welcome` before another responding node is tried.
+/// Minimum time that the gateway waits for a node's `Welcome` after sending `Hello`, before it tries another responding
+/// node.
 pub const WELCOME_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The timeout for `Welcome` as a multiple of the time that connecting took, if that exceeds `WELCOME_TIMEOUT_MIN`. The
 /// session handshake takes twice as many round trips as connecting, plus a commit.
 pub const WELCOME_CONNECTS: u32 = 4;
 /// Minimum delay before checking again whether a standby has become active.
 pub const STANDBY_PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Maximum delay before checking standbys again. After a long time without an active node, the reconnect backoff
-/// applies instead; see [`RECONNECT_CAP_MIN`].
+/// Maximum delay before checking again whether a standby has become active. After a long time without an active node,
+/// the reconnect backoff applies instead; see [`RECONNECT_CAP_MIN`].
 pub const STANDBY_PAUSE_MAX: Duration = Duration::from_millis(1_250);
 /// For this long after a node announces a leadership transfer, standbys are retried with a backoff that starts at
 /// [`RECONNECT_BASE`].
@@ -203,21 +206,21 @@ pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
 pub const SILENCE_TICK: Duration = Duration::from_millis(200);
 /// Maximum interval between liveness probes to a node that is slow to respond.
 pub const ASK_EVERY_MAX: Duration = Duration::from_millis(800);
-/// How long the gateway waits for an expected packet from the node before it tries a second connection, plus up to 50 %
-/// jitter. This is many times the usual round-trip time; for slower networks, see [`SILENCE_ROUND_TRIPS`].
+/// Silence timeout: how long the gateway waits for an expected packet from the node before it tries a second
+/// connection. Up to 50 % jitter is added. This is many times the usual round-trip time; for slower networks, see
+/// [`SILENCE_ROUND_TRIPS`].
 pub const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// The silence timeout in round trips, if that exceeds [`SILENCE_MAX`].
 pub const SILENCE_ROUND_TRIPS: u32 = 6;
-/// Maximum number of times that the silence timeout doubles, once each time a silent node turns out to be alive. The
-/// timeout thus reaches 8 s.
+/// Maximum number of times that the silence timeout doubles. It doubles each time a silent node turns out to be alive,
+/// and so reaches at most 8 s.
 pub const SILENCE_FALSE_ALARMS_MAX: u32 = 4;
 /// Minimum reconnect delay after a refusal that only an operator can fix, such as wrong or revoked credentials.
 pub const RECONNECT_REFUSED_MIN: Duration = Duration::from_secs(15);
-/// Maximum reconnect delay after another session replaced this one. Two gateways with the same credentials then replace
-/// each other six times an hour.
+/// Maximum reconnect delay after another session replaced this gateway's session. At this delay, two gateways with the
+/// same credentials displace each other six times an hour.
 pub const DISPLACED_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
-/// The reconnect backoff that applies after another session replaced this gateway's resets once a session has lasted
-/// this multiple of the last delay.
+/// The reconnect backoff for displaced sessions resets once a session has lasted this many times the last delay.
 pub const DISPLACED_SETTLED_PAUSES: u32 = 4;
 /// Interval at which a gateway waiting to reconnect checks whether its credentials were renewed, by reading three small
 /// files.
@@ -226,8 +229,9 @@ pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
 /// Devices that the node has refused share 1/N of the outbox size limit: by default 4 MiB, or thousands of reports.
 pub(crate) const REFUSED_PART: u64 = 16;
-/// Maximum number of refused devices that the gateway remembers; devices that the application has attached may exceed
-/// it. Each costs a kilobyte, and an attach every [`UNREGISTERED_RETRY`].
+/// Maximum number of refused devices that the gateway remembers. Devices that the application has attached are
+/// remembered even beyond this limit. Each device costs a kilobyte of memory, and an attach every
+/// [`UNREGISTERED_RETRY`].
 pub(crate) const REFUSED_DEVICES_MAX: usize = 1024;
 /// Backlog size, in bytes, above which a device that the node has never accepted may not use the last
 /// 1/[`REFUSED_PART`] of the outbox. Enough for a few reports.
@@ -237,12 +241,12 @@ pub(crate) const LOST_EVENTS_AT_ONCE: u64 = 256;
 /// A newly opened gateway that has failed to connect for this long assumes that it started during an outage. Longer
 /// than the fallback to TCP.
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(3);
-/// Delay before attaching again after the node has lost the attachment twice. Also the delay before a resend after an
-/// event found no attachment, or after an inconsistent `Gap` refusal.
+/// Delay before attaching a device again after the node has lost its attachment twice. Also the delay before a retry
+/// after an event was refused as not attached, or after an inconsistent `Gap` refusal.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
-/// Maximum age of a device's last message, at the end of an outage, for the gateway to take the device over. If the
-/// message is older, the gateway waits for a new one, since another gateway may have newer reports. Longer than a
-/// failover, so that a device which roams during a failover is not delayed.
+/// At the end of an outage, the gateway takes a device over only if the device's last message is at most this old.
+/// Otherwise the gateway waits for a new message, since another gateway may have newer reports. Longer than a failover,
+/// so that a device which roams during a failover is not delayed.
 pub const OUTAGE_HEARING_AGE_MAX: Duration = Duration::from_secs(10);
 /// Initial delay before trying again to attach a device that another gateway serves or took over. The delay doubles
 /// each time.
@@ -251,11 +255,11 @@ pub const CONTEST_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// swap it six times an hour.
 pub const CONTEST_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum delay between attempts to attach a device that another gateway serves. The node allows a takeover once that
-/// gateway has been offline for a minute, so a receive-only device waits at most this much longer. For 1,000 waiting
-/// devices, this is 17 attempts per second.
+/// gateway has been offline for a minute, so a receive-only device waits at most that minute plus this delay. With
+/// 1,000 waiting devices, this delay results in 17 attempts per second.
 pub const ASK_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The backoff for a device that two gateways compete for resets once this gateway has served the device for this
-/// multiple of the last delay.
+/// The backoff for a device that two gateways compete for resets once this gateway has served the device for this many
+/// times the last delay.
 pub const CONTEST_SETTLED_PAUSES: u32 = 4;
 /// A device that waits for the node longer than this is listed in the status and the log.
 pub const WAIT_TOLD_AFTER: Duration = Duration::from_secs(5);
@@ -288,8 +292,8 @@ pub(crate) const FLAPPING_OUTAGES: u32 = 5;
 pub(crate) const FLAPPING_QUIET: Duration = Duration::from_secs(300);
 /// How long a flapping device must stay reachable before it is declared reachable.
 pub(crate) const FLAPPING_HOLD: Duration = Duration::from_secs(60);
-/// Maximum number of twins being read concurrently: four times what the node serves at once, and a few megabytes of
-/// typical views.
+/// Maximum number of twins being read concurrently. This is four times the number that the node reads at once, and
+/// amounts to a few megabytes of typical twin views.
 pub const READINGS_MAX: usize = 8192;
 /// Maximum number of twins that one call requests at a time, which is the node's limit per gateway. Further twins
 /// follow in chunks.
@@ -318,7 +322,7 @@ pub const REACH_TIMEOUT: Duration = Duration::from_millis(150);
 pub const ASKED_LATELY: Duration = Duration::from_secs(3);
 /// The TCP port of [`Lan::automatic`](crate::Lan::automatic).
 pub const LAN_PORT: u16 = 8445;
-/// Longest prefix of a subnet that counts as a LAN. Modems get smaller subnets, with room for one peer.
+/// Maximum prefix length of a subnet that counts as a LAN. Modems get smaller subnets, with room for one peer.
 pub const LAN_PREFIX_BITS_MAX: u32 = 29;
 /// Interval between attempts to listen on the LAN, and between checks for a new address; each costs a few system calls.
 pub const LISTEN_AGAIN: Duration = Duration::from_secs(1);
@@ -331,8 +335,8 @@ pub const LAN_CONNECTIONS_MAX: usize = 256;
 pub const CARRIED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which a gateway checks whether a proxy that lost its uplink has reconnected.
 pub const HOLDER_BACK_LOOK: Duration = Duration::from_millis(50);
-/// How long a gateway that is about to switch to a relay waits for the gateways that it currently relays to find
-/// another route.
+/// Before a gateway gives up its direct link for a relay, it waits up to this long for the gateways that it relays to
+/// find another route.
 pub const PASSENGERS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
 /// How long a gateway tries to connect directly before it also tries its neighbours as relays. Longer than a failover,
 /// during which the neighbours would find the new active node no sooner. A gateway that knows of a possible relay waits
@@ -385,12 +389,12 @@ pub const CARRIED_READ_BYTES: usize = 8 * 1024;
 /// datagram.
 pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Minimum interval between readings of the wall clock. The wall clock is used to timestamp the messages of a machine
-/// boot during which the gateway never connects to a node.
+/// Minimum interval between readings of the wall clock. The wall clock is used to timestamp messages if the gateway
+/// never connects to a node between a machine boot and the next.
 pub const WALL_CLOCK_READ_EVERY: Duration = Duration::from_secs(1);
 /// Largest difference between two clocks that counts as agreement, in milliseconds. Covers the latency of a slow link.
 pub const CLOCK_TOLERANCE_MS: u64 = 2000;
-/// Maximum number of the machine's boots that the outbox remembers, in a row of 20 KiB. The time of a message from a
+/// Maximum number of machine boots that the outbox remembers, which fit in a 20 KiB row. The time of a message from a
 /// forgotten boot is marked as approximate.
 pub const MACHINE_BOOTS_MAX: usize = 256;
 /// The earliest plausible time, the start of 2020, in milliseconds since 1970. A clock before it was never set.

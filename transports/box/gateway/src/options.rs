@@ -39,8 +39,8 @@ pub struct Options {
     /// budget is exhausted. Default: `false`.
     pub wait_at_cap: bool,
     /// Whether a message may be sent before its outbox write is durable. This hides the fsync latency, and avoids the
-    /// fsync if the node acknowledges quickly. However, a message that a crash removes from the outbox may already have
-    /// taken effect, so `report_at` ignores this option. Default: `true`.
+    /// fsync if the node acknowledges quickly. However, a message may then take effect although a crash loses its
+    /// outbox write, so `report_at` ignores this option. Default: `true`.
     pub send_before_durable: bool,
     /// The longest time that `report` and similar calls wait for a nearby but busy node to acknowledge a message before
     /// writing it to the outbox instead. The usual wait is four times the acknowledgement latency. With a higher value,
@@ -111,11 +111,11 @@ impl Options {
 pub struct Extensions {
     /// The stored `desired` of each device; see [`Gateway::open_with_desired`](crate::Gateway::open_with_desired).
     pub desired: Vec<(crate::TwinId, crate::Version, crate::Value)>,
-    /// Whether to probe for packets above 1,452 bytes. They save CPU on loopback or with jumbo frames, but the probes
-    /// add some 50 KB to each connection. Default: `false`.
+    /// Whether to probe the path for packet sizes above 1,452 bytes. Larger packets save CPU on loopback or with jumbo
+    /// frames, but the probes add about 50 KB of traffic to each connection. Default: `false`.
     pub large_packets: bool,
-    /// The proxy for all connections to the nodes, which then use TCP. Default: `None`. The proxy variables of the
-    /// environment are ignored.
+    /// The HTTP proxy for all connections to the nodes. With a proxy, connections use TCP. Default: `None`. Proxy
+    /// environment variables are ignored.
     pub http_proxy: Option<crate::HttpProxy>,
     /// The endpoint of all QUIC connections, for benchmarks with thousands of gateways in one process.
     #[doc(hidden)]

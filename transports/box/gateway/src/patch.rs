@@ -9,7 +9,8 @@ use twin_transports::codec::pack;
 use crate::outbox::body::{remove, report_head, set_head};
 use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 
-/// Maximum bytes of JSON, including commas, per byte of MessagePack. The worst case is a control character in a string.
+/// Upper bound on a value's JSON size, including commas, per byte of its MessagePack encoding. The worst case is a
+/// control character in a string.
 const JSON_BYTES_PER_BYTE: usize = 6;
 
 /// Appends the report's body to `out`. Returns `None`, with `out` unchanged, if the patch needs the slow path.

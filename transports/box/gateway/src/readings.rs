@@ -1,13 +1,13 @@
 //! Tracks the twin reads in progress: the callers, the frames sent, and the retries. Plain data behind its own lock.
 //!
-//! Concurrent callers share frames.
+//! Reads of concurrent callers are batched into shared request frames.
 //!
 //! **Invariant:** each read completes exactly once: with the node's response, at its deadline, or when the gateway
 //! shuts down.
 //!
-//! The end of a session fails no read: unanswered twins are requested again in the next session. A temporary refusal is
-//! retried after the delay that the node gave. Retries are safe because a read changes nothing, and every attempt
-//! starts after the application's call.
+//! Reads do not fail when a session ends: unanswered twins are requested again in the next session. A temporarily
+//! refused read is retried after the delay that the node gave. Retries are safe because a read changes nothing, and
+//! every attempt starts after the application's call.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -34,7 +34,7 @@ enum ReadLinkState {
     Away,
     /// A session is open.
     Open,
-    /// The session is being replaced by a new one, because its node has responded on another connection.
+    /// The session is being replaced by a new session on a link that is already connected.
     Replacing,
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct PendingReads {
 }
 
 impl PendingReads {
-    /// Queues a read. Fails immediately if no session is open or being replaced.
+    /// Queues a read. Fails immediately unless a session is open or being replaced.
     pub(crate) fn ask(
         &mut self,
         twins: Vec<TwinId>,

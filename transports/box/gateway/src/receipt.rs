@@ -1,4 +1,4 @@
-//! Receipts for durable messages, by which the application learns that the node has committed them.
+//! Receipts for durable messages. A receipt tells the application when the node has committed the message.
 
 use std::sync::Arc;
 

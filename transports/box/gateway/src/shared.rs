@@ -34,7 +34,7 @@ pub(crate) struct GatewayShared {
     pub(crate) availability: Mutex<Tracker>,
     /// Notified when a device's availability has changed.
     pub(crate) availability_wake: Notify,
-    /// The path dictionary, shared with `core`, for tasks that encode and send without the lock on `core`.
+    /// The path dictionary, shared with `core`, so that tasks can encode and send messages without locking `core`.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
@@ -143,7 +143,8 @@ impl GatewayShared {
         }
     }
 
-    /// Runs `step` on the locked core with the current monotonic time, then wakes the tasks that the step has marked.
+    /// Runs `step` on the locked core with the current monotonic time, then wakes the tasks that `step` has marked for
+    /// wakeup.
     pub(crate) fn with<R>(&self, step: impl FnOnce(&mut GatewayCore, Duration) -> R) -> R {
         let now = self.clock.monotonic();
         let mut core = self.core.lock();

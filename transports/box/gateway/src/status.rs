@@ -15,7 +15,7 @@ pub struct Status {
     /// The session's number on the node.
     pub session: Option<u64>,
     /// The gateway that relays this session, if any; see [`crate::Lan`]. If that gateway forwards the session to a
-    /// second relay, the node reports the second relay, whereas this field names the first.
+    /// second relay, this field still names the first relay, whereas the node shows the second.
     pub through: Option<GatewayName>,
     /// Why the gateway cannot listen on its [`crate::Lan`] address: for example, the machine has no LAN address
     /// yet, or the port is in use. The gateway retries every second.
@@ -105,7 +105,7 @@ pub struct WaitingDevice {
 /// `state_bytes` stays at zero, the node is overloaded, and messages wait in the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditLeft {
-    /// Credit for state, in bytes.
+    /// Credit for state messages, in bytes.
     pub state_bytes: u64,
     /// Credit for events, in bytes.
     pub event_bytes: u64,

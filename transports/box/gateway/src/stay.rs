@@ -33,8 +33,8 @@ pub(crate) enum AttachState {
         /// The monotonic time of the next attach attempt.
         until: Duration,
     },
-    /// The device belongs to another site. It may still be moved to this site, so the attach is retried at `until`, and
-    /// as soon as the application reports or attaches the device.
+    /// The device belongs to another site. It may still be moved to this site, so the attach is retried at `until`, or
+    /// as soon as the application sends a report for the device or attaches it.
     Refused {
         /// The monotonic time of the next attach attempt.
         until: Duration,
@@ -135,7 +135,7 @@ impl DeviceStays {
     }
 
     /// Records that a message from the device has arrived. If another gateway serves the device, a takeover starts as
-    /// soon as the backoff that follows losing the device has ended.
+    /// soon as any backoff from losing the device has expired.
     pub(crate) fn heard(&mut self, now: Duration) {
         self.contest.heard(now);
         self.ask_soon(now);
@@ -159,7 +159,7 @@ impl DeviceStays {
     }
 
     /// Handles the node's notice that another gateway has attached the device, with attachment number `last`. Returns
-    /// the local stay that this supersedes, if any.
+    /// this gateway's stay, if the other attachment supersedes it.
     pub(crate) fn roamed(&mut self, last: AttachmentNo) -> Option<Stay> {
         match self.link {
             AttachState::Attached(stay) if last > self.saw => {
@@ -244,8 +244,8 @@ impl DeviceStays {
         match self.link {
             AttachState::Attaching(_) => None,
             AttachState::Attached(attached) if attached == stay => None,
-            // A stay older than the current one skips the takeover backoff: sending its backlog does not disturb
-            // another gateway.
+            // A stay older than the current stay skips the takeover backoff, because sending its backlog does not
+            // disturb another gateway.
             AttachState::Idle | AttachState::Attached(_) if self.current() != Some(stay) => Some(Duration::ZERO),
             AttachState::Idle | AttachState::Attached(_) => Some(self.contest.yields_until()),
             AttachState::Waiting { until, .. } | AttachState::Conflict { until } | AttachState::Refused { until } => {
@@ -284,7 +284,7 @@ impl DeviceStays {
         if let Refusal::Conflict { last } = refusal {
             if stay.boot != self.boot || self.attached.is_some_and(|(attached, _)| attached == stay) {
                 // The stay was attached before, or belongs to an earlier boot, so its messages may be older than the
-                // other gateway's. It must not take the device over.
+                // other gateway's. Such a stay must not take the device over.
                 self.contest.learn(*last);
                 return self.abandon(stay, Refusal::Superseded);
             }
@@ -294,7 +294,7 @@ impl DeviceStays {
         self.refused(stay, refusal, now)
     }
 
-    /// Handles the node's refusal of a message, where the reason applies to all messages of `stay`.
+    /// Handles the node's refusal of a message for a reason that applies to all messages of `stay`.
     pub(crate) fn refused(&mut self, stay: Stay, refusal: &Refusal, now: Duration) -> StayOutcome {
         match refusal {
             Refusal::NotAttached if self.forgotten => self.wait_until(now + REATTACH_AFTER, false),

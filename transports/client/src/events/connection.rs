@@ -61,8 +61,8 @@ impl EventConnection {
                 }
                 return Ok(event);
             }
-            // Also record an id that arrived without an event: the node sends these to report the stream's position
-            // while it is idle.
+            // Also record an id that arrived without an event: the node sends such ids to report the position of an
+            // idle stream.
             if let Some(id) = self.parser.last_id() {
                 self.last_id = Some(id.to_owned());
             }

@@ -77,8 +77,8 @@ pub enum Notice {
 /// A point in a stream where events are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The node's reason (`restarted`, `too-old`, `unknown`), `lagged` if the observer was too slow, or `no-position`
-    /// if a connection ended before it sent an id.
+    /// Why events are missing: the node's reason (`restarted`, `too-old` or `unknown`), `lagged` if the client read too
+    /// slowly, or `no-position` if a connection ended before the node sent an event id.
     pub reason: String,
     /// Whether the stream still delivers all missed events of the types `event` and `alarm` after this gap.
     pub events_follow: bool,

@@ -13,7 +13,7 @@ use crate::limits::{RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
 use crate::problem::Problem;
 use crate::retry::may_pass;
 
-/// An endless event stream that reconnects to any node and resumes after its last id.
+/// An endless event stream that reconnects to any node and resumes after the last event id.
 ///
 /// The stream ends only after an error: either a permanent refusal, such as for a revoked token, or a failure to reach
 /// any node on the first attempt.

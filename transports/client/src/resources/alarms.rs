@@ -26,7 +26,7 @@ pub struct Alarm {
     pub severity: String,
     /// When the alarm opened, in RFC 3339.
     pub opened_at: String,
-    /// Whether the alarm was detected in a backlog of reports.
+    /// Whether the alarm was opened by a late reading, or by a report that was delayed in a gateway.
     pub late: bool,
     /// Number of times that the alarm was raised.
     pub count: u64,
@@ -61,7 +61,7 @@ pub struct AlarmFilter {
 }
 
 impl AlarmFilter {
-    /// The path of the first page.
+    /// Returns the request path for the first page of matching alarms.
     pub fn path(&self) -> ApiPath {
         ApiPath::new("alarms?limit=1000")
             .query_if("state", self.cleared.then_some("cleared"))
@@ -73,7 +73,7 @@ impl AlarmFilter {
 }
 
 impl Alarm {
-    /// Builds the request for an action that applies only to this occurrence, never to a later occurrence of the alarm.
+    /// Builds the request for an action on this occurrence of the alarm. The request never affects a later occurrence.
     fn request(&self, action: &str) -> Result<Request, Error> {
         let owner = self.device_id.as_deref().map_or_else(|| ApiPath::new("sites").segment(&self.site), twins::path)?;
         let path = owner.segment("alarms")?.segment(&self.name)?.segment(action)?;

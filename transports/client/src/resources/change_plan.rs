@@ -31,7 +31,8 @@ pub struct ChangePlan {
     pub next_applied_percent: Option<f64>,
     /// The percentage of a wave's responses that may be `rejected` before the change pauses.
     pub halt_rejected_percent: Option<f64>,
-    /// The minimum number of responses before either percentage is evaluated.
+    /// The number of responses that a wave needs before `next_applied_percent` and `halt_rejected_percent` are
+    /// evaluated. A smaller wave needs a response from every device.
     pub at_least: Option<u64>,
     /// How long to wait for a wave's responses, in whole seconds.
     pub settle: Option<Duration>,

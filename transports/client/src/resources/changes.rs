@@ -30,17 +30,17 @@ pub struct Change {
     /// The counts of each site.
     #[serde(default)]
     pub sites: Vec<SiteCounts>,
-    /// The first 100 late devices.
+    /// The first 100 late devices: devices that have not applied the change.
     #[serde(default)]
     pub late: Vec<LateDevice>,
     /// Whether the current wave waits for its gateways to fetch the content.
     #[serde(default)]
     pub prefetching: bool,
-    /// The sites that were asked to prefetch. Only [`Client::change`] returns them.
+    /// The sites that were asked to prefetch the content. Only [`Client::change`] returns them.
     #[serde(default)]
     pub prefetched: Vec<SitePrefetch>,
-    /// The number of twins in which the change set content on a property with no earlier value, so a revert only
-    /// removes the property. In the result of [`Client::revert_change`], this counts twins of the reverted change.
+    /// The number of twins that had no value in a property where the change set content. A revert can only remove such
+    /// a property. In the result of [`Client::revert_change`], this counts twins of the reverted change.
     #[serde(default, rename = "withoutPrevious")]
     pub without_previous: u64,
 }
@@ -111,8 +111,8 @@ impl Client {
         self.start_gated_change(plan, options, &WaveGates::default())
     }
 
-    /// Starts a change like [`Self::start_change_with`], with a soak time or approval between its waves. Both gates are
-    /// refused while any node in the cluster runs an earlier release.
+    /// Starts a change like [`Self::start_change_with`], with a soak time or approval between its waves. A change with
+    /// either gate is refused while any node in the cluster runs an earlier release.
     pub fn start_gated_change(
         &self,
         plan: &ChangePlan,
@@ -163,8 +163,9 @@ impl Client {
         self.send(&action(id, "resume")?)?.json()
     }
 
-    /// Approves the wave that follows `passed_wave`, which is [`Change::wave`]. Never overrides the thresholds: unless
-    /// the change waits for this approval, the call is refused with `no-approval-pending`.
+    /// Approves the wave that follows `passed_wave`. Take `passed_wave` from [`Change::wave`]. Never overrides the
+    /// change's thresholds: unless the change is waiting for this approval, the call is refused with
+    /// `no-approval-pending`.
     pub fn approve_change(&self, id: &str, passed_wave: u32) -> Result<Change, Error> {
         let path = path(id)?.segment("approve")?.query("wave", &passed_wave.to_string());
         self.send(&Request::new(Method::POST, path))?.json()

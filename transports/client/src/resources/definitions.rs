@@ -67,7 +67,7 @@ pub struct Definition {
     /// Likely mistakes, such as a role that matches no site.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The state in each cell; `None` for a cell that did not respond.
+    /// The definition's state in each cell; `None` for a cell that did not respond.
     pub cells: BTreeMap<String, Option<DefinitionInCell>>,
     /// The definition's fields as submitted, except `url` and `token`.
     #[serde(flatten)]
@@ -83,13 +83,14 @@ pub struct RuleTest {
     pub matches: u64,
     /// The number of selected twins for which the condition currently holds.
     pub holds_now: u64,
-    /// The number of selected twins in which a value is missing or has a different type.
+    /// The number of selected twins for which the condition is unknown, because a value is missing or has the wrong
+    /// type.
     pub unknown: u64,
     /// A sample of the twins for which the condition holds.
     pub examples: Vec<String>,
     /// Other rules that write the same property of any of the same twins.
     pub conflicts: Vec<String>,
-    /// A sample of the properties that a store rule writes although the site's edit policy does not allow editing them,
+    /// A sample of the properties that a store rule writes but that the site's edit policy does not allow to be edited,
     /// such as `/fan in store-17`.
     #[serde(default)]
     pub not_editable: Vec<String>,

@@ -42,7 +42,7 @@ pub struct SectionDiff {
 }
 
 impl Client {
-    /// Reads up to the last 32 changes of a twin, oldest first.
+    /// Reads a twin's most recent changes, at most 32, oldest first.
     pub fn history(&self, id: &str) -> Result<Vec<HistoryEntry>, Error> {
         #[derive(Deserialize)]
         struct TwinHistoryBody {

@@ -19,7 +19,7 @@ pub struct Series {
     pub points: Vec<SeriesPoint>,
 }
 
-/// The extremes of a value within one step.
+/// The minimum and maximum of a property within one step of a series.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[non_exhaustive]
 pub struct SeriesPoint {

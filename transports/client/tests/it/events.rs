@@ -48,7 +48,7 @@ fn a_stream_goes_on_after_its_last_event_over_a_broken_connection_and_in_another
     let (heard, events) = hear(events, 2);
     assert_eq!(heard, ["3", "4"]);
 
-    // The last price arrived with the others but was never returned, so resuming from `last_id` delivers it.
+    // Price 5 arrived with 3 and 4, but the iterator never returned it, so resuming from `last_id` delivers it.
     let again = world.client().events(&EventFilter::default(), events.last_id()).unwrap();
     assert_eq!(hear(again, 1).0, ["5"]);
 }

@@ -1,6 +1,6 @@
 //! Checks source compatibility with the released `twin-gateway` and `twin-client` (commit d45e8361). Contains code that
-//! a user's program may contain: a full literal of each exhaustive struct, an exhaustive match and a literal of each
-//! variant of each enum, and implementations of the traits. The test passes if it compiles.
+//! a user's program may contain: a full literal of each exhaustive struct; for each enum, an exhaustive match and a
+//! literal of each variant; and implementations of the traits. The test passes if it compiles.
 //!
 //! If it stops compiling, users' programs do too. Do not edit the existing entries: add a new type or method instead,
 //! and mark new types `#[non_exhaustive]`. Tuple fields are written by index.

@@ -1,13 +1,13 @@
 //! Attaches a thing's twin when the thing's device connects as an AWS client, so that the twin shows whether the device
 //! is connected.
 //!
-//! A client is a thing's device if its certificate is registered for only that thing, or for several things and the
-//! client id is the thing's name.
+//! A client counts as a thing's device if its certificate is registered for only that thing, or if the certificate is
+//! registered for several things and the client id is that thing's name.
 //!
 //! The attachment is independent of the connection: several clients may share a certificate without disconnecting each
 //! other. The newest client holds the attachment. Once the attachment is free again, an older client takes it back with
-//! its next packet. Method calls go to the holder, so a client that subscribes to custom topics also takes the
-//! attachment from a client that does not.
+//! its next packet. Method calls go to the client that holds the attachment, so a client that subscribes to custom
+//! topics also takes the attachment from a client that does not.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -22,8 +22,9 @@ use crate::limits::ATTACH_AGAIN_AFTER;
 use crate::link::DeviceMailbox;
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
-    /// Attaches the client's thing if necessary and possible. `is_new` is true if the client has just connected or
-    /// subscribed to a custom topic; it may then take the attachment from any other AWS client.
+    /// Tries to attach the client's thing, unless this client already holds the attachment. `is_new` is true if the
+    /// client has just connected or subscribed to a custom topic; the client may then take the attachment from any
+    /// other AWS client.
     pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
         let is_free = |why: String| why == REPLACED || why == DELETED;
         self.attachment.take_if(|guard| guard.commands.link.why_ended().is_some_and(is_free));

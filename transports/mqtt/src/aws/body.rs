@@ -93,7 +93,7 @@ pub(crate) struct Shadow {
     desired_times: Value,
     reported_times: Value,
     /// The times of the latest writes to this shadow's `desired` and `reported`. `None` for the classic shadow of a
-    /// thing without named shadows or a job, where the version alone reveals a write.
+    /// thing without named shadows or a job, because there every new version is a write to this shadow.
     written_at: Option<[Option<WallTime>; 2]>,
 }
 
@@ -104,8 +104,8 @@ impl Shadow {
         Self { version: 0, desired, reported, desired_times, reported_times, written_at: None }
     }
 
-    /// Returns whether this shadow was written since `previous`, even if its values are unchanged. A new version is not
-    /// sufficient evidence, because all shadows and the job share one version until the cluster is upgraded.
+    /// Returns whether this shadow was written since `previous`, even if its values are unchanged. Comparing versions
+    /// is not enough, because all of a thing's shadows and its job share one version until the cluster is upgraded.
     pub(crate) fn was_written_since(&self, previous: &Self) -> bool {
         let is_rewritten = match (self.written_at, previous.written_at) {
             (None, None) => true,

@@ -1,7 +1,7 @@
 //! Executes a client's job requests.
 //!
-//! `stepTimeoutInMinutes` is ignored rather than refused, because refusing it would keep firmware that sends it from
-//! running any job. A change's settle time serves the same purpose as that timeout.
+//! `stepTimeoutInMinutes` is ignored rather than refused, because firmware that sends this field could otherwise run no
+//! jobs at all. A change's settle time serves the same purpose as that timeout.
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -176,8 +176,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Handles a change to a thing, whether made by this client or by another writer.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.has_access(id) {
-            // Stop watching the thing, but keep its filters in the persistent session. Otherwise the client would
-            // resume the session without them, and believe that it is still subscribed.
+            // The client has lost access to the thing. Stop watching the thing, but keep its filters in the persistent
+            // session. Otherwise the client would resume the session without them, and believe that it is still
+            // subscribed.
             if let Some(thing) = self.things.get_mut(id) {
                 thing.watching = None;
                 thing.known = None;
@@ -191,7 +192,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         match self.view(id).await? {
             Ok(view) => self.notify(id, view, None).await,
-            // The twin was deleted. If it is recreated, its versions continue from above the deleted twin's versions.
+            // The twin was deleted. If it is recreated, its versions start above those of the deleted twin.
             Err(_) => Ok(()),
         }
     }

@@ -1,5 +1,5 @@
-//! Derives the messages for a thing's subscribers by comparing the current state with the state that they were last
-//! sent.
+//! Derives the messages for a thing's subscribers by comparing the thing's current state with the state last sent to
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -47,8 +47,8 @@ pub(super) fn missed_job(
     }
 }
 
-/// The messages for a thing's change from `previous` to `current`. `previous` is `None` if the thing had no twin.
-/// `follows` selects the shadows to compare.
+/// Returns the messages that report a thing's change from `previous` to `current`. `previous` is `None` if the thing
+/// had no twin. `follows` selects the shadows to compare.
 pub(super) fn of_change(
     thing: &TwinId,
     previous: Option<&ThingState>,

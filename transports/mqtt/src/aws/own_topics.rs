@@ -28,7 +28,7 @@ const METHOD: &str = "publish";
 /// A connection's subscriptions to custom topics.
 #[derive(Default)]
 pub(crate) struct OwnTopics {
-    /// The filters, with the QoS that was granted.
+    /// The topic filters, each with its granted QoS.
     pub(super) filters: BTreeMap<Box<str>, QoS>,
     last_packet: Pid,
     /// The method calls whose messages await a PUBACK.

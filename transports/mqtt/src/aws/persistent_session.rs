@@ -1,7 +1,7 @@
 //! An AWS client's persistent session: its stored subscriptions, which the next connection resumes on any node.
 //!
-//! A client whose CONNACK reports a present session does not subscribe again. So a session is reported as present only
-//! if all of its subscriptions were restored.
+//! If the CONNACK has the Session Present flag, the client does not subscribe again. So the flag is set only if all of
+//! the session's subscriptions were restored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,8 +155,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(is_whole.then_some(first))
     }
 
-    /// Treats a packet from the client as proof that earlier job notifications have arrived, and records those jobs as
-    /// known to the client in its persistent session.
+    /// Treats a packet from the client as proof that earlier job notifications have arrived, and records in the
+    /// persistent session that the client knows of those jobs.
     pub(super) async fn confirm_jobs(&mut self) -> Result<(), DisconnectReason> {
         let mut has_changed = false;
         for thing in self.things.values_mut().filter(|thing| thing.confirmed_job != thing.sent_job) {
@@ -180,7 +180,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         filters
     }
 
-    /// Stores the session with the current subscriptions and a new expiry time, if it outlives the connection.
+    /// Stores the session with the current subscriptions and a new expiry time. Does nothing if the session ends with
+    /// the connection.
     pub(super) async fn keep(&mut self) -> Result<(), DisconnectReason> {
         let Some(life) = self.persistence.life else { return Ok(()) };
         let session = ClientSession {

@@ -94,7 +94,7 @@ pub(crate) fn check_classic(update: &ShadowUpdate) -> Result<(), ShadowError> {
 }
 
 /// Converts the `desired` or `reported` part of a shadow update into a change of the twin's section. `shadow` is `None`
-/// for the classic shadow. A value counts as written even if it is unchanged.
+/// for the classic shadow. Every value in the update counts as written, even if it equals the stored value.
 pub(crate) fn change(shadow: Option<&str>, section: &Value) -> SectionChange {
     let within = |key: &str, value| Value::Object(Members::from([(key.into(), value)]));
     let kind = match shadow {

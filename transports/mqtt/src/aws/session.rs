@@ -46,7 +46,7 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) client: AwsClient,
     pub(super) site: Arc<SiteGateway>,
     pub(super) link: Arc<DeviceMailbox>,
-    /// The attachment of this client's thing, if the client is that thing's device and currently holds it.
+    /// The attachment of this client's thing, if the client is that thing's device and currently holds the attachment.
     pub(super) attachment: Option<SiteDeviceGuard<B>>,
     /// The earliest time for the next attempt to attach.
     pub(super) attach_at: Instant,
@@ -130,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Err(DisconnectReason::Closed(why));
         }
 
-        // Handle one change, one call and one packet per turn, so that none of them starves the others.
+        // Handle one change, one call and one packet per iteration, so that none of them starves the others.
         if let Some(thing) = self.changes.next() {
             self.changed(&thing).await?;
         }
@@ -339,8 +339,8 @@ mod tests {
     struct Node {
         /// The certificate may access every thing.
         has_access: AtomicBool,
-        /// The value of `has_access` once all earlier commits have arrived; `None` if the node cannot confirm that it
-        /// is up to date.
+        /// The value of `has_access` after the node's replica has caught up; `None` if the node cannot confirm that its
+        /// replica is up to date.
         committed: Option<bool>,
     }
 

@@ -19,14 +19,15 @@ use super::topic;
 pub(crate) struct SubscribedThing {
     /// The subtopic of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
-    /// The watch on the thing. Held while the client subscribes to the thing's changes, rather than only to responses.
+    /// The watch that reports changes of the thing. Held while the client subscribes to the thing's changes, rather
+    /// than only to responses.
     pub(crate) watching: Option<WatchGuard>,
     /// The state that the client was last sent; `None` if the thing had no twin or is not watched.
     pub(crate) known: Option<LastSentShadow>,
     /// The pending job that was last sent to the client, identified by the version of `desired` that wrote it.
     pub(crate) sent_job: Option<Version>,
-    /// The value of `sent_job` when the client's latest packet arrived. If the connection is lost, any later job counts
-    /// as missed.
+    /// The value of `sent_job` when the client's latest packet arrived. If the connection is lost, the client is
+    /// assumed to have missed any job sent after that packet.
     pub(crate) confirmed_job: Option<Version>,
 }
 
@@ -54,7 +55,7 @@ impl SubscribedThing {
         self.filters.remove(filter);
     }
 
-    /// The filters, as subtopics.
+    /// Returns the client's topic filters for this thing, as subtopics.
     pub(crate) fn filters(&self) -> impl ExactSizeIterator<Item = &str> {
         self.filters.iter().map(|filter| &**filter)
     }

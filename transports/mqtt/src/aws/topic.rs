@@ -48,7 +48,7 @@ pub(crate) fn split(topic: &str) -> Option<(TwinId, &str)> {
     Some((TwinId::new(thing).ok()?, subtopic))
 }
 
-/// Parses the subtopic of a request; `None` if a client may not publish to it.
+/// Parses the subtopic of a request. Returns `None` if clients may not publish to that subtopic.
 pub(crate) fn request(subtopic: &str) -> Option<ThingRequest<'_>> {
     let shadow = |name, kind| {
         let kind = match kind {

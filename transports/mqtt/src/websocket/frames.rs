@@ -1,4 +1,5 @@
-//! Decodes a client's WebSocket frames. Data is passed on as it arrives, so a declared length allocates nothing.
+//! Decodes a client's WebSocket frames. Data is passed on as it arrives, so no memory is allocated for a frame's
+//! declared length.
 //!
 //! This module uses tungstenite only to parse frame headers. The decoders of tungstenite and tokio-websockets reserve a
 //! frame's declared length and buffer whole messages, which would bypass the memory budget that all devices share for
@@ -13,7 +14,7 @@ use tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use crate::limits::CONTROL_BYTES_MAX;
 
-/// A reason to close the connection.
+/// A WebSocket protocol violation, which closes the connection.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Violation {
     #[error("invalid WebSocket frame: {0}")]

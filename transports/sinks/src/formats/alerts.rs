@@ -1,5 +1,5 @@
-//! Formats alerts for Alertmanager's API v2. Each alert has an `endsAt`, so that the receiver's `resolve_timeout` has
-//! no effect.
+//! Formats alerts for Alertmanager's API v2. Each alert sets `endsAt`, so that Alertmanager's `resolve_timeout` has no
+//! effect.
 
 use serde_json::{Value, json};
 use twin_automation::{AlarmChange, ItemContent};

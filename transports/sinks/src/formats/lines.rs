@@ -50,8 +50,8 @@ pub(crate) fn lines(batch: &[Delivery], readings: Option<&[String]>) -> Option<S
     Some(out).filter(|out| !out.is_empty())
 }
 
-/// Writes an escaped tag value or field key. Backslashes are replaced: they cannot be escaped there, and could escape a
-/// separator.
+/// Writes an escaped tag value or field key. Backslashes are replaced, because line protocol cannot escape them in
+/// these positions, and an unescaped backslash could escape a separator.
 fn write_name(out: &mut String, name: &str) {
     for character in name.chars() {
         match character {

@@ -1,7 +1,7 @@
 //! Sends e-mail by SMTP, with the timeouts of RFC 5321.
 //!
-//! **Invariant:** credentials and messages leave this machine only within TLS. A server that does not offer STARTTLS
-//! gets neither.
+//! **Invariant:** credentials and messages leave this machine only over TLS. A remote server that does not offer
+//! STARTTLS is sent neither credentials nor messages.
 
 use std::fmt;
 use std::sync::Arc;
@@ -161,8 +161,8 @@ impl MailClient {
         Ok(MailConnection { client: self, smtp })
     }
 
-    /// Runs one step of the session, and classifies its failure. `to` is the recipient, if the session has reached that
-    /// stage.
+    /// Runs one step of the SMTP session, and classifies its failure. `to` is the recipient's address; it is empty
+    /// during the greeting and the login.
     async fn step<T>(
         &self,
         stage: Stage,
@@ -203,8 +203,8 @@ async fn within_timeout<T>(
 /// Authenticates with XOAUTH2. Sends `response` in the AUTH command if it fits (RFC 4954, section 4), and otherwise
 /// after the server's challenge.
 ///
-/// A server that refuses the token may first send details as a challenge, and sends its final reply after an empty
-/// line.
+/// A server that refuses the token may first send error details as a challenge. It then sends its final reply only
+/// after the client has answered with an empty line.
 async fn log_in_with_token(smtp: &mut AsyncSmtpConnection, response: &str) -> Result<Response, SmtpError> {
     let mut line = format!("AUTH XOAUTH2 {response}\r\n");
     if line.len() > SMTP_COMMAND_BYTES_MAX {

@@ -3,7 +3,7 @@
 /// The kind of an e-mail failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MailFailure {
-    /// The server cannot be reached, or takes no mail at present.
+    /// The server cannot be reached, or currently accepts no mail.
     Server,
     /// The server or the identity provider refuses the credentials.
     Login,
@@ -15,7 +15,7 @@ pub enum MailFailure {
     Rejected,
 }
 
-/// A failed e-mail. The message is safe to show and to log.
+/// A failure to send an e-mail. The error message is safe to show and to log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct MailError {

@@ -33,7 +33,8 @@ pub fn mail_address(text: &str) -> Option<String> {
     (is_plain && text.parse::<lettre::Address>().is_ok()).then(|| text.to_ascii_lowercase())
 }
 
-/// Truncates untrusted text to one line, and neutralizes bidirectional controls, MIME encoded words and URLs in it.
+/// Converts untrusted text to a single line, truncated after `chars_max` characters, and neutralizes bidirectional
+/// controls, MIME encoded words and URLs in it.
 pub fn one_line(text: &str, chars_max: usize) -> String {
     let is_control = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let mut line: String = text.chars().take(chars_max).map(|c| if is_control(c) { ' ' } else { c }).collect();

@@ -30,7 +30,7 @@ pub enum MailPurpose {
     Link,
 }
 
-/// The failures of an address, or of the server, since its last success.
+/// The delivery failures of one recipient address, or of the mail server, since the last success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failures {
     /// The latest error.
@@ -77,7 +77,7 @@ struct State {
     running: Vec<Running>,
     /// The failures that affect all addresses.
     server: Option<Failures>,
-    /// Until this time, a recent successful login permits concurrent attempts.
+    /// The time until which concurrent attempts are allowed, because a login has recently succeeded.
     proven_until: Duration,
     /// The number of connections that were open when the server last refused an additional connection. This is the
     /// connection limit until `limited_until`.
@@ -92,7 +92,7 @@ impl State {
     }
 }
 
-/// A node's attempts to send e-mail, and their failures.
+/// Tracks a node's running attempts to send e-mail and their failures, and decides when another attempt may start.
 #[derive(Debug, Default)]
 pub struct MailPace(Mutex<State>);
 
@@ -104,7 +104,7 @@ pub struct MailAttempt<'a> {
 }
 
 impl MailPace {
-    /// Forgets all failures if the sink has been edited or replaced.
+    /// Clears all recorded failures if `revision` is newer, that is, if the sink has been edited or replaced.
     pub fn follow_sink(&self, revision: u64) {
         let mut state = self.0.lock();
         if revision > state.revision {
@@ -119,7 +119,7 @@ impl MailPace {
         state.addresses.values_mut().for_each(|failures| failures.retry_at = Duration::ZERO);
     }
 
-    /// The failures of an address.
+    /// Returns the delivery failures of a recipient address since its last success, if there are any.
     pub fn failures_of(&self, address: &str) -> Option<Failures> {
         self.0.lock().addresses.get(address).cloned()
     }
@@ -131,8 +131,8 @@ impl MailPace {
         rejected.map(|(address, _)| address.clone()).collect()
     }
 
-    /// Returns the error that affects all addresses, or else a message about an attempt that the server has left
-    /// unconfirmed for too long.
+    /// Returns the error that affects all addresses, if there is one. Otherwise, if an attempt has waited too long for
+    /// the server, returns a message that says so.
     pub fn server_error(&self, now: Duration) -> Option<String> {
         let state = self.0.lock();
         let silent = state.running.iter().find(|attempt| now >= attempt.started_at + MAIL_SILENCE_SHOWN);

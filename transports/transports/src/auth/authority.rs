@@ -53,7 +53,7 @@ pub fn verify_issued<'a>(
         Err(webpki::Error::UnknownIssuer) => return Ok(None),
         Err(error) => return Err(explain(error)),
     }
-    // webpki ignores the dates of a trust anchor.
+    // Check the CA's expiry here, because webpki ignores the validity period of a trust anchor.
     if let Some(expiry) = twin_x509::not_after(authority).filter(|expiry| *expiry <= now) {
         return Err(format!("the group's CA expired at {}", rfc3339(expiry)));
     }

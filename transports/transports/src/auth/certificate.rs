@@ -1,5 +1,6 @@
 //! A gateway's certificate from its owner's PKI. The node trusts the public key, which an operator registered, and
-//! ignores the issuer and the names. So the certificate can be renewed for the same key without telling the node.
+//! ignores the certificate's issuer and subject names. So the certificate can be renewed for the same key without
+//! telling the node.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use twin_core::numbers::WallTime;
 
 use crate::limits::{CERTIFICATE_BYTES_MAX, CERTIFICATE_CHAIN_BYTES_MAX, CERTIFICATE_CHAIN_MAX, RSA_KEY_BYTES_MIN};
 
-/// Length of a SHA-256.
+/// Length of a SHA-256 digest, in bytes.
 const SHA256_BYTES: usize = 32;
 
 /// The public part of a gateway's credentials that a node stores; never a secret.
@@ -46,9 +47,10 @@ pub struct CertificateKey {
 /// Fingerprints of a whole certificate. A renewed certificate for the same key has different thumbprints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Thumbprints {
-    /// SHA-1, which most tools show. It is safe here, because second preimages are still infeasible.
+    /// The SHA-1 thumbprint, which most tools show. SHA-1 is safe here, because second-preimage attacks are still
+    /// infeasible.
     pub sha1: [u8; 20],
-    /// SHA-256.
+    /// The SHA-256 thumbprint.
     pub sha256: [u8; SHA256_BYTES],
 }
 

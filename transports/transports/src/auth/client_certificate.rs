@@ -16,10 +16,10 @@ use super::certificate::{CertificateError, check_chain, read_certificate};
 
 /// Requests a client certificate, but accepts clients without one.
 ///
-/// **Why that is safe.** TLS verifies with [`Self::verify_tls13_signature`], over this handshake's transcript, that the
-/// client holds the private key of the certificate that it presents. So a client cannot present another's certificate,
-/// or replay a proof. Whether the key is registered is checked later, when the hello names the gateway
-/// (`server/handshake.rs`). A certificate alone grants no access.
+/// **Why that is safe.** TLS verifies that the client holds the private key of the certificate that it presents:
+/// [`Self::verify_tls13_signature`] checks the client's signature over this handshake's transcript. So a client cannot
+/// present another client's certificate, or replay a proof. Whether the key is registered is checked later, when the
+/// hello names the gateway (`server/handshake.rs`). A certificate alone grants no access.
 #[derive(Debug)]
 pub(crate) struct OptionalClientCertVerifier(WebPkiSupportedAlgorithms);
 
@@ -59,8 +59,8 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Verify by hand, because rustls checks a signature against a raw key only for TLS 1.3. In TLS 1.2 a scheme may
-        // stand for several curves, so try each of its algorithms.
+        // Verify the signature here, because rustls checks a signature against a raw public key only for TLS 1.3. In
+        // TLS 1.2 a signature scheme may stand for several curves, so try each of the scheme's algorithms.
         let spki = key_of(certificate)?;
         let key = webpki::RawPublicKeyEntity::try_from(&spki).map_err(|_| TlsCertificateError::BadEncoding)?;
         let schemes = self.0.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);

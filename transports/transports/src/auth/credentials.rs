@@ -1,5 +1,5 @@
-//! The credentials with which a gateway authenticates to its site. Its owner gets them once, from `twinctl gateway add`
-//! or the REST API.
+//! The credentials with which a gateway authenticates to its site. The gateway's owner receives them only once, from
+//! `twinctl gateway add` or the REST API.
 //!
 //! [`super::credentials_format`] defines their text format, and [`super::credentials_file`] loads and saves them.
 

@@ -53,8 +53,8 @@ impl Credentials {
             .map_err(|error| CredentialsError::File { path: path.to_owned(), source: error.into() })
     }
 
-    /// Rereads the credentials if they came from files, and returns `None` if they are unchanged. Fails if a file is
-    /// unusable (which includes partly written), or now belongs to another gateway.
+    /// Rereads the credentials from their files. Returns `None` if they are unchanged or did not come from files. Fails
+    /// if a file is unusable, for example partly written, or if the credentials now belong to another gateway.
     pub fn renewed(&self) -> Result<Option<Self>, CredentialsError> {
         let now = match (&self.file, self.identity.certificate().and_then(ClientCertificate::files)) {
             (Some(file), _) => Self::read(file)?,
@@ -187,8 +187,7 @@ pub(super) mod tests {
         loaded.save(&again).unwrap();
         assert_eq!(Credentials::load(&again).unwrap(), Credentials { file: Some(again), ..loaded.clone() });
 
-        // The certificate has been replaced, but its key has not yet. So the reload fails, and the caller keeps its old
-        // credentials.
+        // Replace the certificate but not yet its key. The reload fails, so the caller keeps its old credentials.
         std::fs::write(folder.path().join("gw.crt"), certificate().0).unwrap();
         let half = loaded.renewed().unwrap_err().to_string();
         assert!(half.contains("gw.key"), "{half}");
@@ -258,7 +257,7 @@ pub(super) mod tests {
         assert!(matches!(&error, CredentialsError::Content { path, .. } if *path == of), "{error}");
     }
 
-    /// Without the refusal, reading would hang: `/dev/zero` never ends, and the pipe has no writer.
+    /// If such files were not refused, reading would hang: `/dev/zero` never ends, and the pipe has no writer.
     #[cfg(unix)]
     #[test]
     fn devices_pipes_directories_and_oversized_files_are_refused() {

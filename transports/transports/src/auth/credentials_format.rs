@@ -115,7 +115,8 @@ impl Credentials {
         CredentialsFile::read(text)?.into_credentials(ClientCertificate::load)
     }
 
-    /// Parses the text of a credentials file, using the given certificate instead of the files that it names.
+    /// Parses the text of a credentials file, but uses `certificate` instead of loading the certificate and key files
+    /// that the text names.
     pub fn from_json_with(text: &str, certificate: ClientCertificate) -> Result<Self, CredentialsError> {
         CredentialsFile::read(text)?.into_credentials(|_, _| Ok(certificate))
     }

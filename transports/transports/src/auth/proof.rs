@@ -15,7 +15,7 @@ pub const EXPORTER_BYTES: usize = 32;
 #[error("cannot authenticate: failed to export keying material from the TLS session")]
 pub struct ExportError;
 
-/// The connection's channel binding: the same on both ends, different for every connection.
+/// Exports the connection's TLS channel binding, which is the same on both ends and different for every connection.
 pub fn export(connection: &quinn::Connection) -> Result<[u8; EXPORTER_BYTES], ExportError> {
     let mut out = [0; EXPORTER_BYTES];
     connection.export_keying_material(&mut out, EXPORTER_LABEL, &[]).map_err(|_| ExportError)?;

@@ -31,7 +31,7 @@ impl GatewaySecret {
         bytes.try_into().map(Self).map_err(|_| SecretError(bytes.len()))
     }
 
-    /// The bytes, for the credentials file.
+    /// Returns the secret's raw bytes, for writing the credentials file.
     pub fn as_bytes(&self) -> &[u8; SECRET_BYTES] {
         &self.0
     }

@@ -216,7 +216,7 @@ pub enum UplinkFrame {
     Other(Frame),
 }
 
-/// Decodes like [`decode`], for the streams that carry batches to the node.
+/// Decodes like [`decode`], for the streams that carry batches to the node. The reports in a state batch stay encoded.
 pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
     // A state batch skips the `skim` pre-check, because its own decoder enforces the same bounds.
     let (kind, body_at) = head(bytes)?;
@@ -228,7 +228,7 @@ pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
     Ok(Some(UplinkFrame::State(batch)))
 }
 
-/// Decodes like [`decode`], for the readings stream. Views share the frame's buffer instead of copying it.
+/// Decodes like [`decode`], for the readings stream. Twin views share the frame's buffer instead of copying it.
 pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
     // `Get` and `Views` skip the `skim` pre-check, because their own decoders enforce the same bounds.
     let (kind, body_at) = head(bytes)?;

@@ -23,7 +23,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self { stream, buffer: BytesMut::new(), limit_bytes, skipped: 0, bytes: 0, last_frame_bytes: 0 }
     }
 
-    /// Changes the limit for the frames that follow, e.g. after authentication.
+    /// Changes the size limit for subsequent frames, for example after authentication.
     pub fn set_limit(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
     }
@@ -53,7 +53,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         (self.stream, self.buffer)
     }
 
-    /// The next frame of a known kind; `None` when the stream ended between frames.
+    /// Reads the next frame of a known kind. Returns `None` if the stream ends at a frame boundary.
     pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         self.next_as(|bytes| decode(bytes)).await
     }
@@ -81,8 +81,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 bytes.advance(FRAME_HEADER_BYTES);
                 let frame = decode(&bytes);
                 if need > KEPT_BUFFER_BYTES {
-                    // Release the large buffer, so that a backlog after an outage does not leave a megabyte in every
-                    // reader.
+                    // Release the large buffer. Otherwise every reader would keep a megabyte after reading the backlog
+                    // of an outage.
                     self.buffer = BytesMut::from(&self.buffer[..]);
                 }
                 self.bytes += need as u64;

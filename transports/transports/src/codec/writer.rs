@@ -7,7 +7,8 @@ use super::frame::encode_with;
 use super::{Frame, FrameError, encode};
 use crate::limits::KEPT_BUFFER_BYTES;
 
-/// Writes frames: [`put`](Self::put) any number into the buffer, then [`flush`](Self::flush) them in one go.
+/// A buffered frame writer. Call [`put`](Self::put) to encode any number of frames into the buffer, then
+/// [`flush`](Self::flush) to write them all to the stream.
 #[derive(Debug)]
 pub struct FrameWriter<W> {
     stream: W,
@@ -23,7 +24,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { stream, buffer: BytesMut::new(), peak_bytes: 0, limit_bytes }
     }
 
-    /// Changes the limit for the frames that follow.
+    /// Changes the size limit for subsequent frames.
     pub fn set_limit(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
     }

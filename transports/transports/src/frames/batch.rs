@@ -38,8 +38,8 @@ record! {
 record! {
     /// A state message, which covers the sequence numbers `first..=first + more` of its `Stay` and message class.
     ///
-    /// A message that has waited in the gateway, or that does not originate from the device itself, is followed by its
-    /// [`Provenance`], as an [`EventMessage`] is.
+    /// If the message has waited in the gateway, or does not originate from the device itself, its [`Provenance`]
+    /// follows these fields on the wire, as for an [`EventMessage`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateMessage {
         /// Index into the table of twin ids.
@@ -55,7 +55,8 @@ record! {
     }
 }
 
-/// Body of a state message. The variants have one-letter names on the wire, because every message carries one.
+/// Body of a state message. The variants have one-letter names on the wire, because every message carries its variant's
+/// name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WireBody {
     /// Path operations on `reported`, each with its index into the table of paths.
@@ -124,7 +125,7 @@ record! {
         pub age_ms: u64 = 0,
         /// Bit 0: the age is approximate; bits 1 to 7: the origin's code.
         pub flags: u64 = 0,
-        /// The part of the age that exceeds `age_ms`, in milliseconds.
+        /// The part of the age that does not fit in `age_ms`, in milliseconds.
         pub excess_ms: u64 = 0,
     }
 }
@@ -142,8 +143,8 @@ impl EventMessage {
 }
 
 record! {
-    /// Node to gateway: acknowledges that all messages of the batch are committed, except those in `refused`. This
-    /// includes messages that were already committed earlier.
+    /// Node to gateway: acknowledges that all messages of the batch are committed, except those in `refused`. Messages
+    /// that were already committed earlier are acknowledged too.
     #[derive(Clone, Debug, PartialEq)]
     pub struct BatchAck {
         /// The number of the batch.

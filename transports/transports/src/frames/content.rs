@@ -69,11 +69,11 @@ pub struct IndexPage {
 pub struct GatewayWants {
     /// The address of the gateway's HTTP server, or `None` if neighbours cannot copy from this gateway.
     pub address: Option<SocketAddr>,
-    /// Unfinished contents, the most urgent first.
+    /// The unfinished downloads, the most urgent first.
     pub wants: Vec<Want>,
-    /// Neighbours that have recently failed to deliver.
+    /// Neighbours from which the gateway has recently failed to copy content.
     pub avoid: Vec<GatewayName>,
-    /// The contents of [`SitePlan::prefetch`] that are complete.
+    /// The contents of [`SitePlan::prefetch`] that the gateway has downloaded completely.
     pub prefetched: Vec<ContentId>,
     /// Bytes copied from neighbours since the previous report.
     pub copied_bytes: u64,
@@ -102,7 +102,7 @@ pub enum WantState {
     Copying(GatewayName),
     /// The content does not fit in the cache. Holds the number of free bytes.
     NoRoom(u64),
-    /// The node has denied the content.
+    /// The node has denied the request for the content.
     Denied(Denial),
     /// The gateway's disk has failed.
     DiskFailed,
@@ -116,9 +116,9 @@ pub struct SitePlan {
     pub sources: Vec<(ContentId, ContentSource)>,
     /// The site's other gateways that serve contents.
     pub neighbours: Vec<(GatewayName, SocketAddr)>,
-    /// Contents to fetch and keep.
+    /// Contents that the gateway should prefetch and keep in its cache.
     pub prefetch: Vec<ContentId>,
-    /// Contents to keep if they are cached.
+    /// Contents that the gateway should keep if it has already cached them.
     pub pinned: Vec<ContentId>,
 }
 

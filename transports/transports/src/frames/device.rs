@@ -52,7 +52,7 @@ record! {
         pub twin: TwinId,
         /// The `Stay` (the gateway's period of serving the device) to begin or resume.
         pub stay: Stay,
-        /// The device's last attachment number that the gateway saw; 0 if none.
+        /// The device's latest attachment number known to the gateway; 0 if the gateway knows none.
         pub saw: AttachmentNo,
         /// The `desired.$version` that the gateway has; 0 if none. The node sends any newer changes.
         pub knows: Version,
@@ -121,7 +121,7 @@ record! {
 
 record! {
     /// Node to gateway: `desired` of a device changed. The gateway applies the change only if it has version `from`, or
-    /// `snapshot` is set. It refuses the change if `owner` is lower than one it has seen. Confirmed by
+    /// `snapshot` is set. It refuses the change if it has already seen a higher `owner`. Confirmed by
     /// [`DesiredReceived`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct Desired {

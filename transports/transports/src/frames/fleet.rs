@@ -34,7 +34,8 @@ record! {
         pub signature: Vec<u8>,
         /// The invitation's secret.
         pub invitation: String,
-        /// The gateway and product key of an earlier enrolment, whose credentials the cluster no longer accepts.
+        /// The gateway id and product key from the box's earlier enrolment, if the cluster no longer accepts that
+        /// enrolment's credentials.
         pub former: Option<(GatewayId, String)>,
         /// The result of the box's self-test, for operators.
         pub self_test: String,
@@ -54,7 +55,8 @@ record! {
     }
 }
 
-/// The bytes that a box signs. The exporter differs for every connection, so the proof needs no challenge.
+/// Returns the bytes that a box signs. The TLS exporter value differs for every connection, so the proof needs no
+/// challenge.
 pub fn enrolment_proof_input(serial: &str, exporter: &[u8; EXPORTER_BYTES]) -> Vec<u8> {
     [DOMAIN, exporter.as_slice(), serial.as_bytes()].concat()
 }

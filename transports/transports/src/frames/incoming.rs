@@ -19,7 +19,7 @@ use crate::limits::BATCH_MESSAGES_MAX;
 /// Kind of the frame, see [`Frame`](crate::codec::Frame).
 pub(crate) const STATE_BATCH_KIND: u64 = 32;
 
-/// A batch whose indexes are not resolved yet.
+/// A decoded batch whose intern table indexes are not yet resolved to twin ids and paths.
 #[derive(Debug, PartialEq)]
 pub struct IncomingBatch {
     /// The batch's number, see [`StateBatch::batch`](super::batch::StateBatch::batch).

@@ -45,7 +45,7 @@ record! {
 /// The wire prefix of a successfully read view, `{"Ok": bytes}`, as serde writes it.
 const OK: [u8; 4] = [0x81, 0xa2, b'O', b'k'];
 
-/// Appends a [`Get`] as a frame's MessagePack.
+/// Appends the MessagePack encoding of a [`Get`] frame to `out`.
 pub fn write_get(out: &mut BytesMut, request: u64, twins: &[TwinId]) {
     pack::array(out, 2);
     pack::uint(out, GET_KIND);
@@ -57,7 +57,7 @@ pub fn write_get(out: &mut BytesMut, request: u64, twins: &[TwinId]) {
     }
 }
 
-/// Appends a [`Views`] as a frame's MessagePack.
+/// Appends the MessagePack encoding of a [`Views`] frame to `out`.
 pub fn write_views(out: &mut BytesMut, request: u64, first: u32, results: &[Result<Bytes, Refusal>]) {
     pack::array(out, 2);
     pack::uint(out, VIEWS_KIND);

@@ -112,9 +112,10 @@ record! {
         pub alarms: bool = false,
         /// The initial credit of each stream; `None` if credit is not used and the gateway may send freely.
         pub credit: Option<FirstCredit> = None,
-        /// The `host:port` addresses at which gateways reach the cluster's nodes. Empty if the node names none.
+        /// The `host:port` addresses at which gateways reach the cluster's nodes. Empty if the node advertises no
+        /// addresses.
         pub nodes: Vec<String> = Vec::new(),
-        /// The node answers a [`FeatureRequest`](super::feature::FeatureRequest).
+        /// Whether the node supports [`FeatureRequest`](super::feature::FeatureRequest) frames.
         pub feature_requests: bool = false,
         /// The node's wall-clock time, which the gateway uses to timestamp messages from its earlier boots.
         pub time: Option<WallTime> = None,
@@ -123,7 +124,7 @@ record! {
         /// The period in milliseconds over which this node's gateways should spread their connection attempts, if they
         /// all have to reconnect.
         pub spread_ms: u32 = 0,
-        /// The node grants an [`AttachQuota`](super::device::AttachQuota).
+        /// Whether the node supports [`AttachQuota`](super::device::AttachQuota) frames.
         pub attach_quotas: bool = false,
     }
 }

@@ -112,7 +112,7 @@ record! {
     /// The holder's answer that it still holds the uplink.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAnswer {
-        /// The epoch of the [`HolderAsked`].
+        /// The epoch from the [`HolderAsked`] frame that this frame answers.
         pub epoch: u64,
         /// How many of its neighbours can reach the holder, counted as in a [`Claim`].
         pub reached_by: u32,
@@ -132,7 +132,7 @@ record! {
         /// that the node lists.
         pub ask_back: bool = false,
         /// Only with `carry`: the requesting gateway sends its heartbeats just before the proxy's, so the proxy may
-        /// hold them back and send them together with its own heartbeat. See [`NeighbourAnswer::beats_in_ms`].
+        /// delay them and send them together with its own heartbeat. See [`NeighbourAnswer::beats_in_ms`].
         pub beats_along: bool = false,
         /// Asks the neighbour to omit the list of neighbours, which the requesting gateway gets from the node. In a
         /// large site, that list makes up most of the response.

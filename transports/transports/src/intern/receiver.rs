@@ -1,4 +1,4 @@
-//! The receiving side's tables.
+//! The intern tables of a stream's receiving side.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Cheap upper bounds of encoded sizes, and the bytes that interned entries count towards the intern tables' size
+//! Cheap upper bounds on encoded sizes, and the size that each interned entry is charged against the intern tables'
 //! limit.
 
 use twin_core::ids::TwinId;
@@ -17,13 +17,14 @@ fn text_bytes_max(text: &str) -> usize {
     PREFIX_BYTES + text.len()
 }
 
-/// Bytes that an interned twin id counts towards [`crate::limits::INTERNED_BYTES_MAX`], on both sides; at least its
-/// encoded size.
+/// Returns the bytes that sender and receiver both charge against [`crate::limits::INTERNED_BYTES_MAX`] for an interned
+/// twin id; at least its encoded size.
 pub(super) fn twin_weight_bytes(twin: &TwinId) -> usize {
     PREFIX_BYTES + twin.as_str().len()
 }
 
-/// Bytes that an interned path counts towards [`crate::limits::INTERNED_BYTES_MAX`]; at least its encoded size.
+/// Returns the bytes charged against [`crate::limits::INTERNED_BYTES_MAX`] for an interned path; at least its encoded
+/// size.
 pub fn path_weight_bytes(path: &Path) -> usize {
     PREFIX_BYTES + path.keys().iter().map(|key| text_bytes_max(key)).sum::<usize>()
 }

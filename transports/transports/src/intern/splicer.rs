@@ -63,7 +63,7 @@ pub struct BatchEncoder {
     /// Each slot's twin, and its index in the stream's table.
     slots: Vec<Option<(TwinId, u32)>>,
     twins: usize,
-    /// Length of the dictionary's prefix that the stream's table of paths starts with.
+    /// The number of leading dictionary paths that the stream's path table already contains.
     defined: usize,
     /// The paths that follow the dictionary's prefix in the stream's table, with their indexes. **Invariant:** the
     /// prefix cannot grow while this map is non-empty.

@@ -1,4 +1,4 @@
-//! The byte stream under a link that is not QUIC, and its traffic counters.
+//! The byte stream that underlies a non-QUIC link, and its traffic counters.
 
 use std::fmt;
 use std::io;
@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// A byte stream in both directions: a TCP connection, or a stream that another link carries.
+/// A bidirectional byte stream: a TCP connection, or a stream that another link carries.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
@@ -52,8 +52,8 @@ impl TrafficMeter {
         u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Records the echo of a stamp. The smoothed round-trip time moves an eighth of the way towards the sample, as in
-    /// TCP.
+    /// Records a round-trip sample from the stamp that a pong echoed. The smoothed round-trip time moves an eighth of
+    /// the way towards the sample, as in TCP.
     pub(super) fn record_round_trip(&self, stamp: u64) {
         let took = self.stamp().saturating_sub(stamp).max(1);
         let usual = match self.round_trip_us.load(Ordering::Relaxed) {
@@ -87,8 +87,8 @@ impl TrafficMeter {
 }
 
 /// The ping that Yamux writes before anything else. `MeteredStream` discards it, so Yamux waits forever for the pong
-/// and never pings again. Yamux needs pings only to grow its windows, but ours are fixed, and on an idle link the pings
-/// would be half of the traffic.
+/// and never pings again. Yamux needs pings only to grow its windows, but our windows are fixed, and on an idle link
+/// the pings would be half of the traffic.
 const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// A byte stream that records its traffic in a [`TrafficMeter`].

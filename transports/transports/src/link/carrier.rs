@@ -12,8 +12,8 @@ use crate::limits::{
     STREAMS_MAX,
 };
 
-/// A link that carries up to [`PROXIED_GATEWAYS_MAX`] proxied links. Its windows grow with their number, so that one
-/// link whose data is not read blocks no other. Cheap to clone.
+/// A link that carries up to [`PROXIED_GATEWAYS_MAX`] proxied links. Its flow-control windows grow with the number of
+/// proxied links, so that a proxied link whose data is not read cannot block the others. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ProxyUplink(Arc<ProxyUplinkInner>);
 
@@ -92,8 +92,8 @@ impl Drop for ProxyUplinkPermit {
 }
 
 impl ProxyUplinkInner {
-    /// Sizes a QUIC link's windows for this many proxied links. A link over a byte stream has windows for the maximum
-    /// from the start.
+    /// Sizes a QUIC link's flow-control windows for `passengers` proxied links. A link over a byte stream is sized for
+    /// the maximum number of proxied links from the start.
     fn resize_windows(&self, passengers: u32) {
         if let Link::Quic(connection) = &self.link {
             let theirs = passengers * STREAM_WINDOW_BYTES;

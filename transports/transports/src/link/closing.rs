@@ -1,4 +1,4 @@
-//! The shutdown state of a link over a byte stream. A link ends once, and keeps the first reason.
+//! The shutdown state of a link over a byte stream. A link ends only once; if several reasons occur, the first is kept.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,7 @@ use super::LinkError;
 use super::byte_stream::TrafficMeter;
 use crate::frames::session::Refused;
 
-/// Shared by the link and the task that moves its bytes.
+/// State shared by a link and its I/O task.
 #[derive(Debug)]
 pub(super) struct LinkState {
     pub(super) traffic: Arc<TrafficMeter>,
@@ -74,7 +74,7 @@ impl LinkState {
         self.gone.cancelled().await;
     }
 
-    /// Returns a guard for the link's I/O task, which ends the link however the task exits.
+    /// Returns a guard for the link's I/O task. Dropping the guard ends the link, regardless of how the task exits.
     pub(super) fn gone_when_dropped(self: &Arc<Self>) -> LinkGoneGuard {
         LinkGoneGuard { state: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
     }

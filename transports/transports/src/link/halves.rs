@@ -1,4 +1,4 @@
-//! The two directions of a link's stream.
+//! The sending and receiving halves of a link's stream.
 
 use std::io;
 use std::pin::Pin;

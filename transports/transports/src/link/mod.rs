@@ -256,7 +256,8 @@ impl Link {
         self.closed().await
     }
 
-    /// Waits until a closed link has sent its remaining data. Returns at once for QUIC, whose endpoint does that.
+    /// Waits until a closed link has sent its remaining data. Returns at once for QUIC, where the endpoint sends that
+    /// data.
     pub async fn gone(&self) {
         match self {
             Self::Quic(_) => {}

@@ -132,7 +132,8 @@ fn boxed(stream: yamux::Stream, state: &Arc<LinkState>) -> BoxedStream {
     Box::new(MultiplexedStream::new(stream, Arc::clone(state)))
 }
 
-/// Where to deliver the gateway's first two streams. Each field is taken when its stream arrives.
+/// The channels on which the gateway's first two streams (management and control) are delivered. Each field is taken
+/// when its stream arrives.
 #[derive(Default)]
 struct ExpectedStreams {
     own: Option<oneshot::Sender<BoxedStream>>,
@@ -176,7 +177,8 @@ impl MultiplexerDriver {
             _ => None,
         };
         let stream = boxed(stream, &self.state);
-        // A stream without a receiver is closed. The queue has capacity for every stream that may be open.
+        // If the channel's receiver is gone, the stream is dropped, which closes it. The queue has capacity for every
+        // stream that may be open.
         match awaited {
             Some(awaited) => drop(awaited.send(stream)),
             None => drop(self.accepting.try_send(stream)),

@@ -4,7 +4,7 @@
 //! [`KEEP_ALIVE_INTERVAL`]; sending messages that need no answer extends this interval to at most
 //! [`OPEN_PATH_SILENCE_MAX`]. The peer answers immediately with a [`Pong`]. If nothing arrives in the remainder of
 //! [`LINK_SILENCE_MAX`], the link ends. A side that refuses its peer sends [`Refused`](crate::frames::session::Refused)
-//! as its last frame. Every other frame is a message.
+//! as its last frame. All other frames are treated as unreliable messages, like QUIC datagrams.
 
 use std::sync::Arc;
 
@@ -126,8 +126,8 @@ fn closed() -> LinkError {
     LinkError::Lost("connection closed locally".into())
 }
 
-/// Buffers a frame, or logs the failure. Only a refusal with a long message can exceed the stream's limit; the link
-/// then closes without a reason.
+/// Buffers a frame, or logs the failure. Only a refusal with a long message can exceed the stream's frame size limit;
+/// the link then closes without sending a reason.
 fn put<W: tokio::io::AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: impl Into<Frame>) {
     if let Err(error) = writer.put(&frame.into()) {
         tracing::debug!(%error, "failed to send frame on the connection's management stream");

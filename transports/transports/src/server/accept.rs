@@ -53,7 +53,7 @@ pub enum ServerError {
     Entropy(#[from] EntropyError),
 }
 
-/// Accepts gateways. Bind it, keep a [`ServerHandle`], and [`run`](GatewayServer::run) it.
+/// The server that accepts gateway connections. Bind it, keep a [`ServerHandle`], and [`run`](GatewayServer::run) it.
 pub struct GatewayServer<B: SessionBackend> {
     options: ServerOptions,
     backend: Arc<B>,
@@ -69,7 +69,7 @@ pub struct GatewayServer<B: SessionBackend> {
     shedder: LoadShedder,
 }
 
-/// The slots that a connection occupies.
+/// The slots that a connection occupies in the server's connection limits.
 pub(super) struct ConnectionSlots {
     /// Held until the connection has authenticated.
     pub(super) unauthenticated: HandshakeSlot,

@@ -23,7 +23,7 @@ pub(super) struct DesiredFetch {
 /// The action that a desired change requires of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DesiredAction {
-    /// The session does not serve the twin.
+    /// No action, because the session does not serve the twin.
     Nothing,
     /// The change directly follows the last version sent.
     Follows {
@@ -149,8 +149,8 @@ impl AttachedTwins {
         self.queue_if_due(twin)
     }
 
-    /// Decides how to handle a change that raised `desired` by one, to `version`. Changes nothing: the caller follows
-    /// up with [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
+    /// Decides how to handle a change that incremented the version of `desired` to `version`. Modifies no state: the
+    /// caller follows up with [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
     pub(super) fn action_for(&self, twin: &TwinId, version: Version) -> DesiredAction {
         let Some(entry) = self.entries.get(twin) else { return DesiredAction::Nothing };
         let is_quiet = entry.stay.is_some()

@@ -23,7 +23,7 @@ use crate::frames::survey::{Survey, SurveyAnswer};
 use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, LanStatus, Release, Uplink};
 use crate::link::LinkRoute;
 
-/// The message to gateways whose node is no longer the active one.
+/// The refusal message sent to gateways when their node is no longer the active node.
 pub(super) const ACTIVE_NODE_CHANGED: &str = "the active node changed: connect again";
 
 /// The node's record of a gateway's credentials; never the secret.
@@ -85,9 +85,9 @@ pub struct SubmittedMessage {
     pub twin: TwinId,
     /// The command, such as a gateway's numbered message or a read.
     pub command: TwinCommand,
-    /// The command's weight for admission, in bytes.
+    /// The command's estimated memory use for admission control, in bytes.
     pub bytes: usize,
-    /// The destination of the answer.
+    /// The handle through which the command's answer is returned.
     pub reply: ReplyHandle,
 }
 
@@ -96,7 +96,7 @@ pub type FeatureReply = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
 /// The node's services that a session uses. Implemented by the cluster.
 pub trait SessionBackend: Send + Sync + 'static {
-    /// The backend that serves this site's gateways, or `None` if that is `self`.
+    /// Returns the backend that serves this site's gateways, or `None` if `self` serves them.
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         let _ = site;
         None
@@ -118,8 +118,8 @@ pub trait SessionBackend: Send + Sync + 'static {
         None
     }
 
-    /// Confirms one gateway's repeated attaches with a linearizable read, without loading their twins. The caller must
-    /// submit each unconfirmed attach as a command.
+    /// Uses a linearizable read to confirm attaches that one gateway has repeated, without loading the twins. The
+    /// caller must submit each unconfirmed attach as a command.
     fn confirm_attached(
         &self,
         attaches: Vec<RepeatedAttach>,
@@ -146,7 +146,7 @@ pub trait SessionBackend: Send + Sync + 'static {
     }
 
     /// Tells operators that a client aborted the TLS handshake because it does not trust the node's certificate. Only
-    /// its address is known.
+    /// the client's address is known.
     fn certificate_distrusted(&self, peer: SocketAddr, how: &str) {
         let _ = (peer, how);
     }
@@ -227,7 +227,7 @@ pub trait SessionBackend: Send + Sync + 'static {
         0
     }
 
-    /// The time on the node's wall clock. Gateways get it when a session begins.
+    /// The time on the node's wall clock, which is sent to gateways when a session begins.
     fn wall_time(&self) -> Option<WallTime> {
         None
     }
@@ -243,12 +243,12 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, status);
     }
 
-    /// Handles a gateway's claim to its site's uplink. [`Downlink::uplink`] answers it.
+    /// Handles a gateway's claim to its site's uplink. The response is sent with [`Downlink::uplink`].
     fn uplink_claimed(&self, gateway: &GatewayId, claim: Claim) {
         let _ = (gateway, claim);
     }
 
-    /// Handles the holder's release of its site's uplink. [`Downlink::uplink`] answers it.
+    /// Handles the holder's release of its site's uplink. The response is sent with [`Downlink::uplink`].
     fn uplink_released(&self, gateway: &GatewayId, release: Release) {
         let _ = (gateway, release);
     }
@@ -267,7 +267,7 @@ pub trait SessionBackend: Send + Sync + 'static {
     fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat);
 }
 
-/// Receives notifications that twins have changed, and reads the changes itself later. It is called with locks held, so
+/// A watcher that is notified when twins change, and reads the changes itself later. It is called with locks held, so
 /// it must only record the twin's id.
 pub trait TwinWatcher: Send + Sync {
     /// Notes that `twin` changed.
@@ -329,7 +329,8 @@ pub trait Downlink: Send + Sync {
         CallPayloadLimits { bytes_max: PAYLOAD_BYTES_MAX, any_json: false }
     }
 
-    /// Sends a method call now; `false` if the session is closing or its queue of calls is full (then it was not sent).
+    /// Sends a method call immediately. Returns `false`, and sends nothing, if the session is closing or its queue of
+    /// calls is full.
     fn call(&self, call: Call) -> bool;
 
     /// Sends the gateway a notice for its operators; the session continues. The notice is dropped if the session's
@@ -348,8 +349,8 @@ pub trait Downlink: Send + Sync {
         let _ = asked;
     }
 
-    /// Asks the gateway for its round-trip times to some nodes. Returns `false` if nothing was sent, because the
-    /// session is busy or is not a gateway's.
+    /// Asks the gateway for its round-trip times to the survey's nodes. Returns `false` if nothing was sent, because
+    /// the session is busy or is not a gateway session.
     fn survey(&self, survey: Survey) -> bool {
         let _ = survey;
         false

@@ -1,8 +1,8 @@
 //! Paces the attaches of idle devices, so that after a failover, devices with messages to send do not wait behind
-//! millions of idle ones.
+//! millions of idle devices.
 //!
-//! A gateway asks for a quota before each frame of such attaches, so the idle devices wait on the gateway. The node
-//! never delays an attach that it has received, so a session's commands keep their order.
+//! A gateway asks for a quota before each frame of such attaches, so the pending attaches queue on the gateway. The
+//! node never delays an attach that it has received, so a session's commands keep their order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

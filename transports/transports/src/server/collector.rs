@@ -45,7 +45,7 @@ impl<G: AnswerSink> AnswerCollector<G> {
     }
 
     fn close_one(&self) {
-        // AcqRel: the thread that brings the count to zero sees what all other threads settled.
+        // AcqRel: the thread that brings the count to zero sees the answers that all other threads recorded.
         if self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.gather.finish();
         }

@@ -13,7 +13,8 @@ use crate::credit::{CreditExceeded, CreditGranter, NodeLoad};
 use crate::frames::session::{FirstCredit, StreamClass};
 use crate::limits::CREDIT_CHECK_INTERVAL;
 
-/// The initial credit of a new session's streams: their windows, or 1 byte if the node is full, which allows one batch.
+/// The initial credit of a new session's streams. Each stream gets its credit window, or 1 byte if the node is full; 1
+/// byte of credit allows one batch.
 pub(super) fn first_credit<B: SessionBackend>(backend: &B, stats: &TransportStats) -> FirstCredit {
     let window = |class| window_bytes(class, backend, stats).max(1);
     FirstCredit {

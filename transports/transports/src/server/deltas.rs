@@ -42,7 +42,7 @@ pub(super) struct DeltaFrame {
 }
 
 impl DeltaFrame {
-    /// Appends the frame's MessagePack.
+    /// Appends the frame's MessagePack encoding to `out`.
     pub(super) fn write(&self, out: &mut BytesMut) {
         pack::array(out, 2);
         if self.is_many {

@@ -17,7 +17,7 @@ use crate::source::source;
 pub struct DistrustingAddresses(Mutex<HashMap<IpAddr, Instant>>);
 
 impl DistrustingAddresses {
-    /// The number of such addresses.
+    /// The number of addresses that have recently refused the node's certificate.
     pub fn sources(&self) -> usize {
         self.sources_at(Instant::now())
     }

@@ -54,7 +54,7 @@ pub(super) struct SessionDownlink {
     pub(super) uplink_notices: UplinkNotices,
     pub(super) out: OutgoingSender,
     pub(super) stats: Arc<TransportStats>,
-    /// Lock order: taken after `twins`, never before.
+    /// The deltas queued for the writer. Lock order: taken after `twins`, never before.
     deltas: Mutex<DeltaQueue>,
     /// Wakes the writer when deltas are queued.
     deltas_wake: Notify,

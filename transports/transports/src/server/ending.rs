@@ -1,4 +1,4 @@
-//! The shutdown signal of a session. A session ends once, and keeps the first reason given.
+//! The shutdown signal of a session. A session ends only once; if several reasons are given, the first is kept.
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -50,8 +50,8 @@ impl SessionShutdown {
 
     /// Never returns if the session is over, so that the calling task keeps its stream open until the link is closed.
     ///
-    /// A stream that ended earlier could overtake the refusal. The gateway would then see a failed link, and never
-    /// learn that its key was revoked, for example.
+    /// Otherwise the end of that stream could reach the gateway before the refusal. The gateway would then see a failed
+    /// link, and never learn that its key was revoked, for example.
     pub(super) async fn keep_stream_if_over(&self) {
         if self.is_over() {
             std::future::pending::<()>().await;

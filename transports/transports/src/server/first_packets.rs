@@ -25,7 +25,7 @@ const SLOTS: usize = 4_096;
 /// The cost of one packet against the rate limit, in microseconds of refill time.
 const PACKET_COST_US: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
 
-/// The allowances of all sources.
+/// The rate limiter for QUIC Initial packets, which tracks the allowance of each source.
 #[derive(Debug)]
 pub struct InitialPacketLimiter {
     begun: Instant,

@@ -21,7 +21,7 @@ pub(super) struct OutgoingFrame {
 /// `try_send` never finds the queue full.
 const QUEUE_MAX: usize = REQUESTS_IN_FLIGHT_MAX + CALLS_QUEUED_MAX;
 
-/// The sending end; cheap to clone, never blocks.
+/// The sending end of the control stream's frame queue. Cheap to clone, and never blocks.
 #[derive(Clone)]
 pub(super) struct OutgoingSender(mpsc::Sender<OutgoingFrame>);
 

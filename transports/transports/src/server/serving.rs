@@ -1,8 +1,8 @@
 //! Whether the node currently serves gateways.
 //!
-//! **Invariant:** no session outlives the serving period in which it began, however soon the next period starts. Each
-//! period has a cancellation token, and a connection takes the token that is current when it arrives. Between periods,
-//! that is the cancelled token of the last one.
+//! **Invariant:** no session outlives the serving period in which it began, even if the next period starts immediately.
+//! Each period has a cancellation token, and a connection takes the token that is current when it arrives. Between
+//! periods, the current token is the previous period's cancelled token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,9 +37,9 @@ pub(super) struct ServingSwitch {
 struct ServingState {
     /// The QUIC endpoint. `None` before it is bound and after it is closed.
     endpoint: Option<Endpoint>,
-    /// Cancelled when the period is over.
+    /// The token of the current serving period, cancelled when the period ends.
     period: CancellationToken,
-    /// The number of sessions that ended with the period.
+    /// The number of sessions that were open when the last serving period ended.
     sessions_ended: u64,
 }
 

@@ -77,7 +77,7 @@ impl HandshakeSlots {
 }
 
 impl HandshakeSlot {
-    /// Whether so many slots are taken that further connections may find none.
+    /// Whether so many slots are taken that further connections may find no free slot.
     pub(super) fn is_crowded(&self) -> bool {
         self.places.are_crowded(self.source)
     }

@@ -1,8 +1,8 @@
 //! Gateways that connect over byte streams: over TCP where QUIC is blocked, or over the link of another gateway of
 //! their site.
 //!
-//! TCP uses the same port number as QUIC. Both share the same limits: the slots for unauthenticated connections, the
-//! total of connections, and the rate of new connections per source.
+//! TCP uses the same port number as QUIC. Both transports share the same limits: the slots for unauthenticated
+//! connections, the total number of connections, and the rate of new connections per source.
 
 use std::io;
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ impl IncomingConnection {
 
 /// The sources of incoming byte-stream connections.
 pub(super) struct StreamListeners {
-    /// `None` if TCP is disabled, another listener has the port, or binding it failed.
+    /// The TCP listener; `None` if TCP is disabled, another listener has the port, or binding failed.
     listener: Option<TcpListener>,
     handed_over: mpsc::Receiver<GatewayTcpConnection>,
     /// Proxied connections, handed over by the sessions of proxy gateways.

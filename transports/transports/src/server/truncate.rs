@@ -1,4 +1,4 @@
-//! Truncates refusals, so that a frame full of them stays below the frame limit.
+//! Truncates the strings in refusals, so that a frame full of refusals stays below the frame limit.
 
 use twin_core::refusal::Refusal;
 

@@ -353,8 +353,9 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
     }
 }
 
-/// Whether the refusal means that the gateway sent a message for a device that is not its own. A well-behaved gateway
-/// gets such a refusal only after a restore, or if the device has had more gateways than its twin remembers.
+/// Whether the refusal means that the gateway sent a message for a device that it has not attached or that belongs to
+/// another site. A well-behaved gateway gets such a refusal only after a restore, or if the device has had more
+/// gateways than its twin remembers.
 fn is_for_foreign_device(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::NotAttached | Refusal::OtherSite { .. })
 }

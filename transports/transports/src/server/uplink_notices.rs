@@ -36,7 +36,7 @@ impl UplinkNotices {
         self.wake.notify_one();
     }
 
-    /// Waits until there may be something to send. Cancel-safe.
+    /// Waits until there may be notices to send. Cancel-safe.
     pub(super) async fn wait(&self) {
         self.wake.notified().await;
     }

@@ -227,8 +227,8 @@ fn write_pem(path: &Path, key: &KeyPair) -> Result<String, TlsError> {
     Ok(pem)
 }
 
-/// Warns if other users can read the CA's key, with which they could impersonate the node. This is not an error: they
-/// have already had time to read it, and refusing to start would also take the node's sites offline.
+/// Warns if other users can read the CA's key, with which they could impersonate the node. This is not an error: the
+/// key has already been exposed, and refusing to start would also take the node's sites offline.
 fn warn_if_exposed(key_path: &Path) {
     if let Some(mode) = private_file::exposed(key_path) {
         let path = key_path.display();

@@ -17,7 +17,7 @@ pub enum TlsError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// `ca.pem` is there, but its key is not.
+    /// `ca.pem` exists, but its key file is missing or empty.
     #[error(
         "{path} is missing or empty, but ca.pem exists: restore the key from a backup; if it is lost, remove ca.pem \
          too and start once with --new-ca (every gateway then needs new credentials)"
@@ -54,7 +54,7 @@ pub enum TlsError {
          then needs new credentials)"
     )]
     CaKeyLost {
-        /// The certificate.
+        /// The path of the CA's certificate.
         pem: PathBuf,
         /// The expected path of the certificate's key.
         key: PathBuf,
@@ -67,7 +67,7 @@ pub enum TlsError {
          credentials)"
     )]
     CaOfAnother {
-        /// The certificate.
+        /// The path of the CA's certificate.
         pem: PathBuf,
         /// The path of the CA's key.
         key: PathBuf,
@@ -83,7 +83,7 @@ pub enum TlsError {
          credentials)"
     )]
     CaNotInUse {
-        /// The certificate.
+        /// The path of the CA's certificate.
         pem: PathBuf,
         /// The path of the CA's key.
         key: PathBuf,
@@ -94,7 +94,7 @@ pub enum TlsError {
          this file and ca.pem away and start once with --new-ca (every gateway then needs new credentials)"
     )]
     KeyDamaged {
-        /// The key.
+        /// The path of the key file.
         path: PathBuf,
         /// Description of the damage.
         why: String,
@@ -105,7 +105,7 @@ pub enum TlsError {
          from ca.key (gateways still trust it)"
     )]
     CaDamaged {
-        /// The certificate.
+        /// The path of the CA's certificate.
         path: PathBuf,
         /// Description of the damage.
         why: String,
@@ -117,10 +117,10 @@ pub enum TlsError {
          (every gateway then needs new credentials)"
     )]
     KeyMismatch {
-        /// The key.
+        /// The path of the key file.
         path: PathBuf,
     },
-    /// A sealed key could not be opened.
+    /// A sealed key could not be decrypted.
     #[error("{path} {why}")]
     KeySealed {
         /// The key's file.
@@ -131,7 +131,7 @@ pub enum TlsError {
     /// A certificate and its key are invalid, or do not match.
     #[error("{path} {message}; keeping the current certificate")]
     Pair {
-        /// The file.
+        /// The path of the unusable certificate or key file.
         path: PathBuf,
         /// The reason why the certificate and key cannot be used.
         message: String,

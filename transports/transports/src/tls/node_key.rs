@@ -144,7 +144,8 @@ impl PeerTls {
         Ok(config)
     }
 
-    /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own.
+    /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own
+    /// certificate.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
             .with_protocol_versions(&[&TLS13])?

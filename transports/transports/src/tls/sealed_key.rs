@@ -34,7 +34,7 @@ impl fmt::Debug for CaKeyCipher {
     }
 }
 
-/// Why a sealed key could not be opened.
+/// Why a sealed key could not be decrypted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsealError {
     /// The key is sealed, and no state key was given.

@@ -17,7 +17,8 @@ pub const CLAIM_TURN: Duration = Duration::from_millis(300);
 pub const YOUNG_FOR: Duration = Duration::from_secs(60);
 /// How long a pinned gateway must have been connected before it takes the uplink from a working holder.
 pub const PINNED_AFTER: Duration = Duration::from_secs(60);
-/// Shortest pause after a refused claim. Claims come in pairs, and the pause after each pair doubles.
+/// Shortest pause after a refused claim. A gateway claims twice in quick succession, and the pause after each such pair
+/// of claims doubles.
 pub const CLAIM_AGAIN_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a claim that was not granted.
 pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
@@ -45,7 +46,8 @@ pub struct OpenSessionInfo {
     pub open_for: Duration,
 }
 
-/// The input of the rules: what a gateway knows about its site's uplink and about itself.
+/// The input to the gateway's rules for routing and claiming: what the gateway knows about its site's uplink and about
+/// itself.
 #[derive(Clone, Copy, Debug)]
 pub struct UplinkKnowledge<'a> {
     /// The gateway's own name.

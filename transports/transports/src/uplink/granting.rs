@@ -12,9 +12,9 @@ pub const HOLDER_ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a node counts as a new leader. During this time it may not have heard from all gateways yet, so the holder
 /// may still be reconnecting.
 pub const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
-/// The number of consecutive changes of a site's holder that are allowed before backoff begins.
+/// The number of times in a row that a site's uplink may change holder before backoff begins.
 const QUICK_CHANGES: u32 = 4;
-/// First pause before a further change of holder. It doubles with each change.
+/// Initial minimum interval between changes of holder once backoff has begun. It doubles with each change.
 const CHANGE_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Longest pause between changes of holder. After twice this time without a change, the count of changes is reset.
 const CHANGE_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
@@ -102,7 +102,7 @@ pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
     }
 }
 
-/// Rate-limits changes of a site's holder: after several consecutive changes, further changes are subject to
+/// Rate-limits changes of a site's uplink holder: after several consecutive changes, further changes are subject to
 /// exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HolderChanges {

@@ -214,8 +214,8 @@ async fn an_alarm_overtakes_the_backlog_of_other_streams() {
             }
         });
     }
-    // Wait until both writers are blocked. If the loop exits too early, the test still holds: less data is queued ahead
-    // of the alarm.
+    // Wait until both writers are blocked. If the loop exits too early, the test still passes, since less data is then
+    // queued ahead of the alarm.
     let mut before = u64::MAX;
     while std::mem::replace(&mut before, written.load(Ordering::SeqCst)) != before || before == 0 {
         sleep_until(Instant::now() + Duration::from_millis(300)).await;

@@ -150,7 +150,8 @@ async fn a_call_into_a_full_queue_or_an_ended_session_is_not_sent() {
         owner: owner(),
         call: CallNo::new(1),
         method: "blink".into(),
-        // The gateway does not read: QUIC's window fills, then the queue.
+        // The gateway does not read, so these calls fill QUIC's flow-control window and then the session's queue of
+        // calls.
         payload: "x".repeat(30_000).as_str().into(),
         timeout_ms: 1000,
     };

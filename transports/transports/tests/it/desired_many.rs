@@ -186,7 +186,7 @@ async fn an_applied_version_is_not_also_recorded_as_delivered() {
         commands.iter().filter(|(_, command, _)| is_it(command)).map(|(twin, ..)| twin.clone()).collect()
     };
     until("what was delivered is told", || !told(false).is_empty()).await;
-    // Wait one more interval, so that any delivery that should have been dropped would have been recorded by now.
+    // Wait one more interval, so that a delivery that was wrongly kept instead of dropped has time to be recorded.
     tokio::time::sleep(DELIVERED_INTERVAL + Duration::from_millis(200)).await;
     assert_eq!(told(true), [twin(0)]);
     assert_eq!(told(false), [twin(1)], "not what is applied, and not what is not attached here");

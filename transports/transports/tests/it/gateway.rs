@@ -76,7 +76,7 @@ impl Gateway {
         }
     }
 
-    /// The proof for this connection.
+    /// Signs the handshake proof, bound to this connection's TLS session.
     pub(crate) fn proof(&self, credentials: &Credentials, hello: &Hello, challenge: &Challenge) -> Proof {
         let exporter = export(&self.connection).unwrap();
         Proof { signature: credentials.identity.sign(&proof_input(hello, challenge, &exporter)).unwrap() }
@@ -115,7 +115,7 @@ impl Gateway {
         assert!(frame.is_err(), "unexpected: {frame:?}");
     }
 
-    /// Returns the refusal on the control stream, and asserts that the connection's close reason is the same code.
+    /// Returns the refusal on the control stream, and asserts that the connection is closed with the refusal's code.
     pub(crate) async fn refused(mut self) -> Refused {
         let refused = loop {
             match self.next().await {

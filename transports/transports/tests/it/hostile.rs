@@ -15,7 +15,7 @@ use twin_transports::refuse::RefusalCode;
 use crate::gateway::{Gateway, hello};
 use crate::server::TestServer;
 
-/// Sends bytes in place of the handshake.
+/// Sends `bytes` in place of the handshake, and asserts that the node refuses with `code`.
 async fn before_auth(bytes: &[u8], finish: bool, code: RefusalCode) {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -29,7 +29,7 @@ async fn before_auth(bytes: &[u8], finish: bool, code: RefusalCode) {
     assert!(server.backend.saw_nothing());
 }
 
-/// Sends bytes on a state stream of an open session.
+/// Sends `bytes` on a state stream of an open session, and asserts that the node refuses with `code`.
 async fn on_state_stream(bytes: &[u8], finish: bool, code: RefusalCode) {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

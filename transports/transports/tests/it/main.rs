@@ -1,4 +1,5 @@
-//! The transport against a real endpoint on loopback, with a small backend that records what reaches it.
+//! Integration tests of the transport against a real endpoint on loopback, with a mock backend that records the calls
+//! that it receives.
 
 #![allow(clippy::disallowed_methods, reason = "tests may use the clock")]
 #![allow(clippy::cast_possible_wrap, reason = "small numbers")]

@@ -205,7 +205,7 @@ impl Simulation {
         self.tell_all();
     }
 
-    /// The holder releases the uplink, as it does before it stops.
+    /// Makes the holder release the uplink, as a real holder does before it shuts down.
     fn release(&mut self) {
         if self.uplink.holder.take().is_some() {
             (self.uplink.epoch, self.changed_at) = (self.uplink.epoch + 1, self.now);
@@ -418,7 +418,7 @@ enum End {
     /// No gateway can reach the first gateway, although it can reach all others. The operator has pinned it to hold the
     /// uplink.
     DeafPin,
-    /// The first gateway is alone on its LAN, and holders still respond late.
+    /// The first gateway is alone on its LAN segment, and some of the holders' answers continue to arrive too late.
     Alone,
 }
 
@@ -507,7 +507,7 @@ fn after_a_site_wide_power_cut_a_new_holder_is_chosen_quickly() {
         let holder = play.number(play.uplink.holder.as_ref().unwrap());
         (0..10).for_each(|it| play.start(it));
         // The holder stays down. All other gateways have just started; if each still deferred to longer-running
-        // gateways, the first claim would come only after ten claim turns.
+        // gateways, the first claim would be delayed by ten `CLAIM_TURN` intervals.
         play.gateways[holder].is_up = false;
         let held_after = until_held(&mut play);
         assert!(held_after < Duration::from_secs(2), "seed {seed}: {held_after:?}");

@@ -17,7 +17,7 @@ use super::{BehaviourCause, BehaviourOutput, Call, CauseKind, MailItem, TwinSnap
 use crate::agenda::{Agenda, BehaviourState};
 use crate::definitions::{Behaviour, Definitions};
 
-/// The versions of everything that a turn has read, except `reported`.
+/// The versions of all inputs that a turn has read, except `reported`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TurnBasis {
     pub(crate) revision: u64,
@@ -38,7 +38,7 @@ pub struct Completion {
     pub(crate) item_bytes: u64,
     /// The number of reports that the item represents; zero for other causes.
     pub(crate) reports: u64,
-    /// The output, or the error.
+    /// The behaviour's output, or the error message if the run failed.
     pub(crate) outcome: Result<BehaviourOutput, String>,
 }
 
@@ -49,7 +49,7 @@ pub struct CallCompletion {
     /// The key under which the response is kept, with the call's fingerprint.
     pub(crate) key: Option<(IdempotencyKey, RequestFingerprint)>,
     pub(crate) has_effect: bool,
-    /// The output, or the error.
+    /// The behaviour's output, or the error message if the run failed.
     pub(crate) outcome: Result<BehaviourOutput, String>,
 }
 

@@ -1,8 +1,8 @@
 //! Calls: causes whose caller waits for the turn's reply. A call is queued in memory, so only its result is committed.
 //!
-//! Retrying is the caller's job, so a call needs only one commit, and a read-only call needs none. The caller must flag
-//! its retries: a node cannot distinguish a delayed first attempt from a new call, and storing the response to every
-//! call without an effect would turn reads into writes.
+//! Retrying is the caller's job, so a call needs only one commit, and a read-only call needs no commit. The caller must
+//! flag its retries: a node cannot distinguish a delayed first attempt from a new call, and storing the response to
+//! every read-only call would turn reads into writes.
 
 use serde::{Deserialize, Serialize};
 use twin_core::behaviour_call::CallResponse;
@@ -104,7 +104,7 @@ impl KeptCall {
         &self.key
     }
 
-    /// The response for a call with the same key.
+    /// Returns the stored response for a repeated call with the same idempotency key.
     ///
     /// # Errors
     /// The key was used for another call, or by another caller.

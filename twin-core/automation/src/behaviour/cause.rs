@@ -20,7 +20,7 @@ record! {
     /// A cause's position in a chain of messages, and its remaining message budget. See [`Message`].
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub(crate) struct Reach {
-        /// The hops so far.
+        /// The number of hops that the chain of messages has taken so far.
         pub(crate) hops: u8,
         /// The number of messages that may descend from the cause.
         pub(crate) descendants: u16,
@@ -145,7 +145,7 @@ record! {
         pub name: DefinitionName,
         /// The payload.
         pub payload: String,
-        /// The number of twins that have sent a message in this chain.
+        /// The number of hops in the chain of messages so far; each message that a twin sends adds one hop.
         pub hops: u8,
         /// The number of messages that may still descend from this one.
         pub descendants: u16,
@@ -186,7 +186,8 @@ impl Message {
         Some((sender, MailItem { incarnation, cause }))
     }
 
-    /// Converts the message for a restored cluster, in which incarnations are raised.
+    /// Converts the message for a restored cluster: raises the sender's incarnation number, as the restore does in the
+    /// twins.
     pub fn restored(mut self, raise: CounterRaise) -> Self {
         if let Some(sender) = &mut self.from {
             sender.incarnation = Incarnation::new(raise.number(sender.incarnation.get()));
@@ -196,7 +197,7 @@ impl Message {
 }
 
 impl MailItem {
-    /// Converts the item for a restored cluster, in which incarnations are raised.
+    /// Converts the item for a restored cluster: raises its incarnation numbers, as the restore does in the twins.
     pub fn restored(self, raise: CounterRaise) -> Self {
         let cause = match self.cause {
             BehaviourCause::Message(message) => BehaviourCause::Message(Box::new(message.restored(raise))),

@@ -40,7 +40,7 @@ pub struct TwinSnapshot {
 }
 
 impl TwinSnapshot {
-    /// Builds the JSON that the code is called with.
+    /// Builds the JSON input that is passed to the behaviour's code.
     pub fn input(&self, cause: &BehaviourCause, now: WallTime) -> String {
         let (name, members) = match cause {
             BehaviourCause::Change { section, patch, count, age_ms } => {
@@ -107,7 +107,7 @@ impl TwinSnapshot {
     }
 }
 
-/// A JSON string such as `"2027-07-01T12:00:00+02:00"`.
+/// Formats a local time as a JSON string, such as `"2027-07-01T12:00:00+02:00"`.
 fn local_time(LocalTime { at, offset_s }: LocalTime) -> String {
     let shifted = rfc3339(WallTime::new(at.get().saturating_add(i64::from(offset_s) * 1000)));
     let sign = if offset_s < 0 { '-' } else { '+' };

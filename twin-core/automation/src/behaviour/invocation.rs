@@ -18,7 +18,7 @@ pub struct Invocation {
     pub payload: Value,
     /// How long the device has to respond, in milliseconds.
     pub timeout_ms: u64,
-    /// The outcome's place in the chain of messages.
+    /// The hop count and descendant budget for the turn that the invocation's outcome causes.
     pub(crate) reach: Reach,
 }
 

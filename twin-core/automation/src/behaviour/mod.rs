@@ -1,6 +1,7 @@
-//! A behaviour's turn, apart from running its code: the causes, the input and the output.
+//! The parts of a behaviour's turn other than running its code: the causes, the input and the output.
 //!
-//! [`TwinSnapshot::input`] and [`BehaviourOutput::parse`] need no cell, so any host of behaviours can use them.
+//! [`TwinSnapshot::input`] and [`BehaviourOutput::parse`] do not depend on a cell, so any host that runs behaviours can
+//! use them.
 
 mod activation;
 mod call;

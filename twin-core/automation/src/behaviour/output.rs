@@ -36,7 +36,7 @@ pub struct BehaviourOutput {
     pub desired: Option<Value>,
     /// An alarm to open.
     pub alarm: Option<OutputAlarm>,
-    /// The name of an alarm to clear, before `alarm` opens.
+    /// The name of an alarm to clear. It is cleared before `alarm` is opened.
     pub clear: Option<DefinitionName>,
     /// The name and payload of an event to publish.
     pub event: Option<(String, Value)>,
@@ -146,7 +146,7 @@ impl BehaviourOutput {
             || state.as_deref().is_some_and(|new| new != current.unwrap_or("null"))
     }
 
-    /// The response that a caller gets.
+    /// Takes the response for the caller; a null reply if the output has no response.
     pub(crate) fn take_response(&mut self) -> CallResponse {
         self.response.take().unwrap_or_else(|| CallResponse::Reply("null".to_owned()))
     }

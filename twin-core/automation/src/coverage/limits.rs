@@ -48,8 +48,8 @@ impl Rule {
         matches!(self.trigger, Trigger::Condition { for_ms, .. } if for_ms <= GUARD_DELAY_MS_MAX)
     }
 
-    /// Returns true if the rule could start promptly enough on a reading just beyond the limit. Other reported values
-    /// are treated as missing.
+    /// Returns true if a reading just beyond the limit could start the rule, and the rule's `for` is at most
+    /// `GUARD_DELAY_MS_MAX`. Other reported values are treated as missing.
     fn could_guard(&self, limit: TwinLimit<'_>, side: Side, twin: TwinFields<'_>) -> bool {
         let path = &limit.property.path;
         let Trigger::Condition { when, until, .. } = &self.trigger else { return false };
@@ -71,9 +71,9 @@ impl Definitions {
         self.rules.iter().filter(|rule| rule.has_alarm() && rule.selects(twin)).collect()
     }
 
-    /// Finds the series, stored in blocks, whose current step shows when a value was last reported. The step must be
-    /// short enough for the value's `maxAge`. Every report that carries the value advances that step, even if the value
-    /// is unchanged, so the value's age needs no separate row.
+    /// Finds a block-stored series whose current step shows when the limit's value was last reported. The series' step
+    /// length must be short enough for the value's `maxAge`. Every report that carries the value advances the current
+    /// step, even if the value is unchanged, so the value's age needs no separate row.
     fn confirming_series<'a>(&'a self, limit: TwinLimit<'_>, twin: TwinFields<'a>) -> Option<&'a Series> {
         let step_ms_max = SERIES_STEP_MS.max(limit.max_age_ms()? / 2);
         let kept =
@@ -116,7 +116,7 @@ impl Definitions {
         all
     }
 
-    /// Is a value that the rule reads beyond a binding limit?
+    /// Returns true if any value that the rule reads is beyond a binding limit.
     pub(crate) fn is_still_outside(&self, rule: &Rule, twin: TwinFields<'_>) -> bool {
         let is_exceeded = |limit: &TwinLimit<'_>| Side::ALL.into_iter().any(|side| limit.excess(side, twin).is_some());
         self.has_limits
@@ -188,8 +188,8 @@ impl Subject<'_> {
         }
     }
 
-    /// Returns a lapsed pair if the device is on the device list and reports a property that has a binding limit in
-    /// some template, but its name matches no template.
+    /// Returns a pair with a lapse if the device is on the device list and reports a property that has a binding limit
+    /// in some template, but the device's name matches no template.
     fn stray_pair(&self) -> Option<CoveragePair> {
         let mut reported = self.definitions.limited.iter().filter(|_| self.twin.applied("row").is_some());
         let (property, template) = reported.find_map(|property| {

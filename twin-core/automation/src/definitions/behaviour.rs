@@ -17,7 +17,7 @@ const PREVIOUS: &str = "previous";
 /// The entry of `fromSites` that allows all sites.
 const ALL_SITES: &str = "*";
 
-/// Runs the user's code for each twin that it selects.
+/// A behaviour: a definition that runs the user's code for each twin that it selects.
 #[derive(Clone, Debug)]
 pub struct Behaviour {
     /// The behaviour's name.
@@ -128,8 +128,8 @@ impl Behaviour {
     }
 
     /// Returns true if `call` is the only trigger. In that case, reminders that the code has set are delivered to the
-    /// module's `turn` function. With other triggers they are not, since `turn` might mistake a reminder for one of
-    /// those triggers.
+    /// module's `turn` function. A behaviour with other triggers gets reminders only if `on` lists `reminder`, since
+    /// `turn` might mistake a reminder for one of those triggers.
     pub fn takes_only_calls(&self) -> bool {
         self.on == [CauseKind::Call]
     }
@@ -139,7 +139,7 @@ impl Behaviour {
         self.takes_only_calls() || self.on.contains(&CauseKind::Reminder)
     }
 
-    /// Does the behaviour of a twin in `site` run for this cause?
+    /// Returns true if this cause triggers the behaviour for a twin in `site`.
     pub(crate) fn takes(&self, cause: &BehaviourCause, site: &SiteId) -> bool {
         let is_allowed = |from: &SiteId| from == site || self.from_sites.as_ref().is_none_or(|all| all.contains(from));
         match cause {

@@ -127,8 +127,8 @@ impl Definitions {
         !agenda.is_empty() || self.rules.iter().any(|rule| rule.selects(twin))
     }
 
-    /// Returns true if the record, which includes cleared alarms, is kept. That is the case while any series has `keep`
-    /// or `decimals`, which site reports require.
+    /// Returns true if the sites' records, which include cleared alarms, are kept. They are kept while any series has
+    /// `keep` or `decimals`, which site reports require.
     pub fn keeps_record(&self) -> bool {
         self.block_layouts().next().is_some()
     }
@@ -139,7 +139,7 @@ impl Definitions {
         self.series.iter().filter_map(|series| Some((&series.name, series.number, series.blocks?)))
     }
 
-    /// The reported property of a series, as templates name it.
+    /// The reported property that a series records, as a dotted path like the property names in templates.
     pub fn property_of(&self, series: u64) -> Option<String> {
         self.series.iter().find(|own| own.number == series).map(|series| dotted(&series.path))
     }
@@ -168,7 +168,7 @@ impl Definitions {
         self.sinks.iter().find(|sink| sink.format == SinkFormat::Email)
     }
 
-    /// Returns true if edits of definitions after revision `swept` affect the twin, so that it must take a turn.
+    /// Returns true if definitions edited after revision `swept` affect the twin, so that the twin must run a turn.
     pub fn affect(&self, twin: TwinFields<'_>, agenda: &Agenda, swept: u64) -> bool {
         let mut selecting = self.rules.iter().filter(|rule| rule.selects(twin));
         if swept < self.restored_revision {
@@ -199,9 +199,9 @@ impl Definitions {
         !self.rules.is_empty() || !self.series.is_empty() || self.has_binding_limit()
     }
 
-    /// Returns true if a rule or a series reads a reported value that the twin has. With `is_unknown` (the twin has
-    /// values declared unknown), a value counts even if it is absent. Selecting the twin is not enough: a definition
-    /// without `where` also selects every shelf label.
+    /// Returns true if a rule or a series reads a reported value that the twin has. If `is_unknown` is set (some of the
+    /// twin's values are declared unknown), a value counts even if it is absent. A definition that merely selects the
+    /// twin does not count, since a definition without `where` also selects every shelf label.
     pub fn monitors(&self, twin: TwinFields<'_>, is_unknown: bool) -> bool {
         self.monitored_paths(twin).any(|path| is_unknown || twin.section(SectionKind::Reported, path).is_some())
     }
@@ -243,8 +243,8 @@ impl Definitions {
         self.for_stores.iter().map(|(_, definition)| definition)
     }
 
-    /// The revisions of the definitions that decide what boxes run. These include the behaviours that run in the
-    /// cluster, if any behaviour runs in the store, since they can take over its twins.
+    /// The revisions of the definitions that determine what boxes run. If any behaviour runs in the store, the
+    /// revisions of the cluster's behaviours are included too, since those can take over a store behaviour's twins.
     pub fn store_revisions(&self) -> Vec<u64> {
         let has_rivals = self.behaviours.iter().any(|behaviour| behaviour.runs_in_store);
         let rivals = self.behaviours.iter().filter(|behaviour| has_rivals && !behaviour.runs_in_store);
@@ -280,7 +280,7 @@ impl Definitions {
         self.filters.iter().try_for_each(|filter| filter.check(before, after))
     }
 
-    /// Refuses a change of a tag that a filter reads.
+    /// Refuses a change to any tag that a filter reads. Used for callers that are limited to particular sites.
     pub(crate) fn check_tags_of_site_caller(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         self.filters.iter().try_for_each(|filter| filter.check_tags_unchanged(before, after))
     }

@@ -12,7 +12,7 @@ use super::schema::Schema;
 use crate::body::Body;
 use crate::fields::{Condition, Selector, TwinFields};
 
-/// The code of a filter's [`RuleViolation`] is this prefix and the filter's name.
+/// The prefix of a filter's [`RuleViolation`] code. The filter's name follows it.
 pub const FILTER_CODE_PREFIX: &str = "filter:";
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl Filter {
         Ok(filter)
     }
 
-    /// Refuses a change of a tag that the filter reads, for a writer who is limited to a site.
+    /// Refuses a change to any tag that the filter reads. Used for writers that are limited to particular sites.
     pub(super) fn check_tags_unchanged(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         let conditions = self.selector.0.iter().chain(self.require.iter().map(|(condition, _)| condition));
         let mut tags = conditions.flat_map(Condition::paths).filter(|(kind, _)| *kind == SectionKind::Tags);

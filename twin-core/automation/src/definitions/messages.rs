@@ -41,7 +41,7 @@ impl MessageMap {
         Ok(Some(Self { template: template.clone(), values, twin }))
     }
 
-    /// Can messages received over HTTP be routed to twins?
+    /// Returns true if the map has a `twin` pattern, which is needed to route messages received over HTTP to twins.
     pub const fn names_twins(&self) -> bool {
         self.twin.is_some()
     }
@@ -71,7 +71,8 @@ fn twin_pattern(text: &str) -> Result<Template, String> {
 }
 
 impl StoredDefinition {
-    /// Is this a template whose `messages` have `history`, which an earlier release cannot parse?
+    /// Returns true if this is a template whose `messages` has the member `history`, which earlier releases cannot
+    /// parse.
     pub fn has_stored_readings(&self) -> bool {
         let messages = self.body.as_object().and_then(|members| members.get("messages")?.as_object());
         messages.is_some_and(|members| members.contains_key("history"))

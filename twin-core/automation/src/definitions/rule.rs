@@ -38,7 +38,7 @@ const MEMBERS: [&str; 12] = [
 ];
 const SECTIONS: [SectionKind; 3] = [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported];
 
-/// Sets `desired` and opens an alarm while a condition holds for a twin.
+/// A rule: a definition that sets `desired` and opens an alarm while a condition holds for a twin.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// The rule's name, which is also its alarm's.

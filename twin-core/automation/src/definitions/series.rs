@@ -16,7 +16,7 @@ use crate::limits::{
     BLOCK_STEPS, DURATION_MS_MAX, SERIES_BLOCKS_MAX, SERIES_DECIMALS_MAX, SERIES_STEP_MS, SERIES_STEPS_MS,
 };
 
-/// Keeps the minimum and maximum of a reported number for each step of time.
+/// A series: a definition that records the minimum and maximum of a reported number for each time step.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) name: DefinitionName,
@@ -71,7 +71,8 @@ impl Series {
         !self.is_watched_only && self.selector.selects(twin) || self.is_watching(twin)
     }
 
-    /// Does the series select the twin by a `where` or a watch, so that the twin should have the value?
+    /// Returns true if the series selects the twin through a `where` or a watch, in which case the twin is expected to
+    /// have the value.
     pub(crate) fn is_meant_for(&self, twin: TwinFields<'_>) -> bool {
         self.selector.is_some() && self.selector.selects(twin) || self.is_watching(twin)
     }

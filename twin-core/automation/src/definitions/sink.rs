@@ -163,7 +163,7 @@ pub(crate) enum ItemKind {
     Reminder,
 }
 
-/// Delivers alarms, events, reminders and readings to another system.
+/// A sink: a definition that delivers alarms, events, reminders and readings to another system.
 #[derive(Clone, Debug)]
 pub struct Sink {
     /// The sink's name.

@@ -107,12 +107,12 @@ record! {
     pub struct DefinitionSet {
         /// Revision number, incremented by each edit. Zero if the cluster has never used automation.
         pub revision: u64,
-        /// The last revision that requires waking the affected twins.
+        /// The revision of the latest edit that requires the affected twins to be woken.
         pub sweep_revision: u64,
         /// The definitions, ordered by kind and name.
         pub all: Vec<StoredDefinition>,
-        /// The revision at the last restore or recovery. An earlier revision cannot be used to tell which edits a twin
-        /// has seen.
+        /// The revision at the last restore or recovery. Revision numbers below this one do not reliably show which
+        /// edits a twin has seen.
         pub restored_revision: u64 = 0,
         /// Whether the named feature `coverage` is on.
         pub coverage: Coverage = Coverage::Off,
@@ -217,7 +217,8 @@ impl DefinitionSet {
         self.check_limits(kind, size_bytes)
     }
 
-    /// Turns coverage on. Twins with a fault are woken, and boxes ask again which values expire.
+    /// Turns coverage on. This wakes the twins that have a fault, and makes boxes fetch the list of expiring values
+    /// again.
     pub fn enable_coverage(&mut self, how: Coverage) {
         if self.coverage < how {
             self.coverage = how;
@@ -291,7 +292,8 @@ impl DefinitionSet {
     }
 }
 
-/// Rewrites durations in ISO 8601, because older nodes and agents cannot read `5m`.
+/// Converts the body's durations to ISO 8601 format, because older nodes and agents cannot parse short forms such as
+/// `5m`.
 fn write_durations_in_iso(kind: DefinitionKind, body: &mut Value) {
     let Value::Object(members) = body else { return };
     for (name, value) in members {

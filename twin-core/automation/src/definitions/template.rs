@@ -49,7 +49,7 @@ pub(crate) struct Template {
     condition: Option<String>,
     tags: Members,
     desired: Members,
-    /// A further device is admitted only while the site has fewer matching twins than this.
+    /// The admission limit: a new device is admitted only while the site has fewer matching twins than this.
     admit: Option<usize>,
     /// Whether the first call or message to a matching id creates the twin.
     creates: bool,
@@ -84,7 +84,7 @@ pub struct InitialValues {
 pub struct Admission {
     /// The template's pattern.
     pub pattern: IdPattern,
-    /// The site must have fewer twins than this that match the pattern.
+    /// The device is admitted only if fewer than this many of the site's twins match the pattern.
     pub twins_max: usize,
     /// The other sites to which this id could also belong. The device is admitted only if none of them exists.
     pub rival_sites: Vec<SiteId>,
@@ -161,7 +161,7 @@ impl Template {
 }
 
 impl StoredDefinition {
-    /// Is this a template that reads its site's tags, or a device's own limit?
+    /// Returns true if this is a template that reads its site's tags, or takes a limit from a device's own tags.
     pub fn has_exceptions(&self) -> bool {
         self.kind == DefinitionKind::Template
             && Template::parse(self).is_ok_and(|template| template.reads_site_tags || !template.limit_tags.is_empty())
@@ -230,8 +230,8 @@ impl InitialValues {
 }
 
 impl Definitions {
-    /// The initial values of a new twin that has `own_tags`. Templates are selected in two passes, so each `where` also
-    /// sees the tags added by the templates that were selected by `own_tags` alone.
+    /// Returns the initial values of a new twin that has `own_tags`. Templates are selected in two passes: the first
+    /// uses only `own_tags`, and the second also sees the tags added by the templates selected in the first.
     pub fn initial_values(&self, id: &TwinId, site: &SiteId, own_tags: &Members) -> InitialValues {
         let mut selected = BTreeSet::new();
         let mut values = InitialValues::default();
@@ -358,8 +358,8 @@ impl Definitions {
         patterns.any(|pattern| pattern.has_site() && pattern.matches(id.as_str(), site.as_str()))
     }
 
-    /// The other sites, existing or not, to which a template assigns this id. If a template also assigns it to `site`,
-    /// returns only the sites whose id is at least as long as that of `site`.
+    /// The other sites, existing or not, to which a template assigns this twin id. If a template also assigns the id to
+    /// `site`, returns only the sites whose site id is at least as long as that of `site`.
     pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
         let patterns = self.templates.iter().filter_map(|template| template.pattern.as_ref());
         let is_own = self.is_named_for(id, site);

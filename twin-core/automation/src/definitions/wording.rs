@@ -93,7 +93,7 @@ pub(super) fn is_line(text: &str, chars_max: usize) -> bool {
     text.chars().count() <= chars_max && !text.contains(char::is_control)
 }
 
-/// Parses the member `translations`, each of which may have the `known` members.
+/// Parses the member `translations`. Each translation may contain only the members listed in `known`.
 pub(super) fn translations<T>(
     body: &Body<'_>,
     known: &[&str],

@@ -26,7 +26,7 @@ impl Rule {
         }
     }
 
-    /// The values that the rule reads, for its alarm.
+    /// The current values of the properties that the rule reads, as the details of its alarm.
     pub(crate) fn details(&self, twin: TwinFields<'_>) -> Value {
         let value = |kind, path| twin.section(kind, path).and_then(Scalar::to_value);
         let mut details: Members =

@@ -54,8 +54,8 @@ impl<'r> RuleWrite<'r> {
         write
     }
 
-    /// Makes an active rule, whose write was made elsewhere, the holder of the properties that already have its values.
-    /// Writes no values.
+    /// Makes an active rule the holder of each of its properties that already has the rule's value, because the rule's
+    /// write was made elsewhere. Writes no values.
     pub(crate) fn adopt(states: &[RuleState], at: usize, rules: &[&'r Rule], desired: &Value) -> Self {
         let mut holders = Self::of_start(states, at, rules).holders;
         holders.retain(|(_, property)| lookup(desired, &property.path) == Some(&property.value));
@@ -92,8 +92,8 @@ impl<'r> RuleWrite<'r> {
 }
 
 impl RuleState {
-    /// Adopts the rule's current revision. A held property gets its new `otherwise`, and keeps the former value if the
-    /// rule no longer has an `otherwise` for that property.
+    /// Adopts the rule's current revision. Each held property takes its `otherwise` from the edited rule, or keeps its
+    /// former `otherwise` if the edited rule has none for that property.
     pub(crate) fn follow_edit(&mut self, rule: &Rule) {
         self.revision = rule.revision;
         for held in self.held.iter_mut().flatten() {

@@ -48,7 +48,8 @@ impl Limits {
         Self(hasher.finalize().max(1))
     }
 
-    /// The reason why a rule ended, given that it ends under these limits and its condition last held under `held`.
+    /// The reason why a rule ended. `self` is the fingerprint at its end, and `held` is the fingerprint from when its
+    /// condition last held.
     pub(crate) fn ending(self, held: Option<Self>) -> Option<Ending> {
         held.map(|held| if held == self { Ending::Recovered } else { Ending::Edited })
     }

@@ -29,7 +29,7 @@ pub(crate) struct Threshold {
 }
 
 impl Threshold {
-    /// The twin's limit, if the twin's watch comes from this template, and the limit has this side.
+    /// The twin's limit, if the twin's watch comes from this template and its templates declare a limit for `side`.
     pub(crate) fn limit(&self, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
         self.property.watched_by(self.template, twin).filter(|limit| limit.has(self.side))
     }

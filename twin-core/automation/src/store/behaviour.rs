@@ -35,7 +35,7 @@ pub struct BehaviourRun {
     pub state: Option<String>,
     revision: u64,
     /// The revision whose failure was reported to the cell; cleared when a success is reported. Zero means that the
-    /// cell's state differs from the box's, so the next failure or success must be reported.
+    /// cell and the box disagree on whether the behaviour is failing, so the next failure or success must be reported.
     failed_in: Option<u64>,
     /// The latest state sent to the cell for each recent alarm: its severity if it was opened, or `None` if it was
     /// cleared.
@@ -196,15 +196,15 @@ impl StoreTwin {
         behaviour.is_some_and(|behaviour| behaviour.on_box.contains(&kind))
     }
 
-    /// Finds the response to an earlier attempt of a call. `None`: the call must run.
+    /// Finds the response to an earlier attempt of a call. Returns `None` if the call must run.
     ///
     /// # Errors
-    /// The key was used for another call, or there is no room for another key.
+    /// The idempotency key was used for a different call, or there is no room for another key.
     pub fn recall(&mut self, call: &Call, now: SiteTime) -> Result<Option<CallResponse>, Refusal> {
         self.behaviour.as_mut().map_or(Ok(None), |run| run.calls.recall(call, now))
     }
 
-    /// Takes a snapshot of the twin for the code. `None`: the twin has no behaviour.
+    /// Takes a snapshot of the twin for the behaviour's code. Returns `None` if the twin has no behaviour.
     pub fn begin_turn(
         &self,
         site: &StoreSite,

@@ -53,7 +53,8 @@ impl KeptCalls {
         })
     }
 
-    /// Keeps a response if its call requires that. Returns whether the response was kept.
+    /// Stores a call's response if the call has an idempotency key, and either had an effect or is a retry. Returns
+    /// whether the response was stored.
     pub(super) fn keep(&mut self, call: &Call, has_effect: bool, response: &CallResponse, now: SiteTime) -> bool {
         let Some((key, fingerprint)) = call.key_to_keep(has_effect) else { return false };
         self.0.push(Timed {

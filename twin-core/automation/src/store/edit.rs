@@ -136,8 +136,8 @@ record! {
         pub guards: Vec<(Path, Value)>,
         /// The version of the twin's tags that the box knew. The version also changes when the twin is recreated.
         pub tags_version: Version,
-        /// Whether the box has stayed connected since it made the edit. If not, the edit counts as older than every
-        /// running change.
+        /// Whether the box has stayed connected since it made the edit. If not, the cell treats the edit as older than
+        /// every change that is being rolled out.
         pub is_live: bool,
     }
 }
@@ -229,14 +229,14 @@ record! {
         pub gateway: GatewayName,
         /// The author's display name.
         pub by: String,
-        /// The properties, each with the value that the cluster had.
+        /// The edited properties, each with its value in the cluster when the edit was judged.
         pub changes: Vec<(PropertyEdit, Value)>,
         /// The outcome.
         pub outcome: Outcome,
     }
 }
 
-/// The value at a path; null if it is absent, and `None` if a property above it is not an object.
+/// The value at a path: null if the property is absent, and `None` if one of its ancestors is not an object.
 pub(crate) fn lookup<'a>(root: &'a Value, path: &Path) -> Option<&'a Value> {
     static ABSENT: Value = Value::Null;
     path.keys().iter().try_fold(root, |value, key| match value {
@@ -275,7 +275,7 @@ impl Edit {
         matches!(self.author, EditAuthor::Rule(_) | EditAuthor::Behaviour(_))
     }
 
-    /// Checks the edit's size, and the document rules.
+    /// Checks that the edit is within the size limits and follows the document rules.
     pub fn check_shape(&self) -> Result<(), Overruling> {
         if self.changes.len() > EDIT_PROPERTIES_MAX || encode(self).len() > EDIT_BYTES_MAX {
             let detail = format!(
@@ -316,8 +316,8 @@ impl Edit {
         Ok(())
     }
 
-    /// Does a guard's value differ from its value on the box when the edit was made? A guard that the box did not know
-    /// counts as changed.
+    /// Returns true if a guard's value in `desired` differs from the value that the box recorded in the edit. A guard
+    /// that the box did not know counts as changed.
     pub(crate) fn is_guard_changed(&self, guard: &Path, desired: &Value) -> bool {
         let had = self.guards.iter().find(|(path, _)| path == guard);
         had.is_none_or(|(_, had)| lookup(desired, guard).unwrap_or(&Value::Null) != had)

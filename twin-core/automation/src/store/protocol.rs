@@ -1,4 +1,5 @@
-//! The requests of a box to its cell. Each may be retried, but [`BoxRequest::Deletions`] returns a deletion only once.
+//! The requests that a box sends to its cell. Every request may be retried, but [`BoxRequest::Deletions`] returns each
+//! deletion only once.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -60,9 +61,9 @@ twin_core::requests! {
 pub enum BoxResponse {
     /// The response to [`BoxRequest::Sync`].
     Sync(SyncResponse),
-    /// A verdict for each edit, in order; `None`: retry.
+    /// A verdict for each edit, in order; `None` for an edit that the box must retry.
     Edits(Vec<Option<Verdict>>),
-    /// A part of the code, and whether it is the last.
+    /// A chunk of the behaviour's code, and whether it is the last chunk.
     Code {
         /// The bytes from the requested offset on.
         part: Bytes,
@@ -81,18 +82,19 @@ pub enum BoxResponse {
     },
     /// The presence of each requested twin, omitting twins that could not be read.
     Presence(Vec<(TwinId, TwinPresence)>),
-    /// For each twin, in order, whether it is monitored; `None`: it could not be read.
+    /// For each twin, in order, whether the twin is monitored; `None` if the twin could not be read.
     Monitored(Vec<Option<bool>>),
     /// The revisions of the definitions that concern boxes.
     Watch(Vec<u64>),
-    /// The distinct results, and for each twin, in order, the index of its result; `None`: the site has no such twin.
+    /// The monitored values of the requested twins, deduplicated: `indexes` has each twin's index into `distinct`, in
+    /// order, or `None` if the site has no such twin.
     MonitoredValues {
         /// The distinct results.
         distinct: Vec<MonitoredValues>,
         /// Each twin's index in `distinct`.
         indexes: Vec<Option<usize>>,
     },
-    /// The time until which the record accepts the twin's readings; `None`: the record has no such twin.
+    /// The time until which the twin was watched in the site, according to the site's record; `None` if it never was.
     FormerReadings(Option<WallTime>),
 }
 
@@ -178,16 +180,16 @@ record! {
     pub struct Assignment {
         /// The version of the tags.
         pub tags_version: Version,
-        /// The revisions of the definitions that select the twin, each with whether it is active or, for a behaviour,
-        /// failing.
+        /// The revisions of the definitions that select the twin, each with a flag: whether the rule is active, or
+        /// whether the behaviour is failing.
         pub definitions: Vec<(u64, bool)>,
         /// Whether the requesting box was the last to serve the twin. The cell honours a box's firings only in that
         /// case.
         pub is_served: bool = true,
         /// The revisions of the rules that are flapping.
         pub flapping: Vec<u64> = Vec::new(),
-        /// The behaviour's open alarms with their severities, and the alarms that an operator has cleared, without a
-        /// severity. `None` if the node's release does not send this list.
+        /// The behaviour's open alarms, each with its severity, and its alarms that an operator has cleared, each with
+        /// `None`. The field is `None` if the node's release does not send this list.
         pub alarms: Option<Vec<(String, Option<Severity>)>> = None,
         /// Another box has made the twin's latest edit, so that box may have newer information about the device.
         pub has_other_editor: bool = false,

@@ -30,7 +30,7 @@ enum Saved {
 pub struct QueuedEdit {
     /// The edit.
     pub edit: Edit,
-    /// The idempotency key of its request.
+    /// The idempotency key of the request that made the edit.
     pub key: Option<String>,
     /// The cell's answer.
     pub verdict: Option<Verdict>,
@@ -77,7 +77,7 @@ impl EditQueue {
         self.revision
     }
 
-    /// The desired properties that the device sees; `None`: the committed `desired`.
+    /// The desired properties that the device sees; `None` if it sees the committed `desired` without an overlay.
     pub const fn shown(&self) -> Option<&Value> {
         self.shown.as_ref()
     }
@@ -132,7 +132,8 @@ impl EditQueue {
     /// Updates the `desired` that the device sees, after each change of the committed `desired` and each save. Returns
     /// whether the revision increased.
     ///
-    /// `is_withheld`: the box no longer serves the device, so its copy will never reach a verdict's version.
+    /// `is_withheld` is true if the box no longer serves the device, so that the box's copy of `desired` will never
+    /// reach a verdict's version.
     pub fn refresh(&mut self, committed: impl FnOnce() -> Value, version: u64, is_withheld: bool) -> bool {
         let advance = version.abs_diff(std::mem::replace(&mut self.version, version));
         let is_over = |queued: &&QueuedEdit| {
@@ -269,8 +270,8 @@ impl EditQueue {
     }
 }
 
-/// Applies edits to a copy of `committed`. Skips edits that the cell will overrule: those that conflict, and those
-/// whose guards have changed, such as a label that now stands for another product.
+/// Applies edits to a copy of `committed`. Skips edits that the cell will overrule because they conflict or because a
+/// guard has changed, as when a shelf label has been reassigned to another product.
 fn overlay(committed: &Value, edits: &[QueuedEdit]) -> Value {
     let mut desired = committed.clone();
     for QueuedEdit { edit, is_hidden, .. } in edits {

@@ -52,7 +52,7 @@ pub(super) struct Evaluation {
     /// The rules have not seen the latest values.
     #[serde(skip)]
     has_changes: bool,
-    /// A rule's condition holds outside its `during`.
+    /// A rule's condition holds, but the current time is outside the rule's `during` periods.
     #[serde(skip)]
     awaits_period: bool,
     /// Another box has started a rule, so the device may have reported newer values to that box than this box has
@@ -114,7 +114,7 @@ impl StoreTwin {
         self.evaluation.has_changes = true;
     }
 
-    /// Extracts the values that the rules read from a report's merge patch.
+    /// Stores the values that the rules read, taken from a report's merge patch.
     pub fn hear(&mut self, site: &StoreSite, patch: &Value) {
         for (path, value) in self.read_values(site, patch) {
             self.evaluation.heard.retain(|(other, _)| other != path);
@@ -161,7 +161,7 @@ impl StoreTwin {
         let rules = self.assigned_rules(site);
         let desired = self.queue.latest(committed);
         let mut is_save_due = self.evaluation.step(site, &rules, ids, &desired, uptime);
-        // If the queue is full, a transition stays unwritten, and fires at a later step.
+        // If the queue is full, the transition stays pending, and its firing is queued at a later step.
         while let Some(at) = self.next_firing()
             && let Some(rule) = site.catalog.rule(self.rules[at].revision)
             && self.queue.make_room(QUEUED_EDITS_MAX)
@@ -183,8 +183,8 @@ impl StoreTwin {
         }
     }
 
-    /// Replaces the rules with those of the assignment. The cell's phases replace the box's, unless the response does
-    /// not reflect all firings.
+    /// Replaces the rules with the assignment's rules. The cell's phases replace the box's phases, unless the sync
+    /// response does not reflect all firings.
     pub(super) fn follow_assignment(&mut self, site: &StoreSite) {
         let before = std::mem::take(&mut self.rules);
         let is_current = self.evaluation.sync == SyncState::Current;
@@ -264,8 +264,8 @@ impl StoreTwin {
             .collect()
     }
 
-    /// The index of the next rule with a change to send to the cell. A change of only the flapping state waits until no
-    /// firing is pending, and so cannot fill the queue.
+    /// The index of the next rule with a change to send to the cell. If only a rule's flapping state has changed, the
+    /// change waits until no firing is pending, so that such changes cannot fill the queue.
     fn next_firing(&self) -> Option<usize> {
         let states = &self.evaluation.states;
         let differs = |(run, state): (&RuleRun, &RuleState)| run.is_flapping != state.phase.is_flapping();

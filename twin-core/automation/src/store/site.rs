@@ -40,7 +40,7 @@ pub struct StoreSite {
     /// The machine's time, if its clock is synchronised.
     #[serde(skip)]
     pub synchronised_time: Option<WallTime>,
-    /// The terms have arrived in this run, so `silent_ms` is their exact age.
+    /// Whether the terms were received since the box last started, so that `silent_ms` is their exact age.
     #[serde(skip)]
     are_terms_current: bool,
     #[serde(skip)]
@@ -96,8 +96,8 @@ impl StoreSite {
         let has_changed = !definitions.is_empty()
             || (terms.revision, &terms.policy) != (self.terms.revision, &self.terms.policy)
             || hashes(&terms) != hashes(&self.terms);
-        // If no property is editable, the cell sends no tokens even though they exist, so the blocked hashes must be
-        // kept.
+        // If no property is editable, the cell sends no tokens even if the site has tokens, so the blocked hashes must
+        // be kept.
         if !terms.policy.editable.is_empty() {
             self.blocked.retain(|hash| terms.tokens.iter().any(|token| token.hash == *hash));
         }
@@ -155,7 +155,7 @@ impl StoreSite {
         self.now().zip(self.offset_s(self.now())).map(|(at, offset_s)| LocalTime { at, offset_s })
     }
 
-    /// May a rule start now?
+    /// Returns true if the rule's `during` schedule allows the rule to start now.
     pub(super) fn is_in_force(&self, rule: &Rule) -> bool {
         let now = self.now();
         let offset_s = self.offset_s(now);

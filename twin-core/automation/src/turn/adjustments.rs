@@ -1,5 +1,5 @@
-//! Describes the changes of a twin's limits and calibration, and its moves, for the site's record. A twin's own history
-//! is too short to keep them.
+//! Describes a twin's moves and the changes to its limits and calibration, for the site's record. A twin's own history
+//! is too short to retain these changes.
 
 use twin_core::json::to_compact;
 use twin_core::path::Path;
@@ -13,7 +13,7 @@ fn applied(twin: &Twin, member: &str) -> Option<Value> {
     twin.tags()?.get(&Path::from_keys([APPLIED_TAG, member]))
 }
 
-/// Describes a write's changes of limits, calibration and site; `None`: there are none.
+/// Describes how a write changed a twin's limits, calibration and site; `None` if it changed none of them.
 pub(super) fn describe(before: &Twin, after: &Twin, definitions: &Definitions) -> Option<String> {
     let site = before.site().or(after.site()).filter(|_| !after.id().is_move_placeholder())?;
     // A move within one site is omitted, since the record already shows it as a replacement.

@@ -25,7 +25,8 @@ use crate::request::TwinResponse;
 const REASON_CHARS_MAX: usize = 150;
 
 impl Turn<'_, '_> {
-    /// Handles an alarm that the device has sent. A new severity replaces the open alarm and its acknowledgement.
+    /// Handles an alarm that the device has sent. A change of severity clears the open alarm, and any new alarm starts
+    /// unacknowledged.
     pub(super) fn take_device_alarm(&mut self, recorded: &RecordedAlarm, age_ms: u64) {
         let now = self.hooked.now().minus_ms(age_ms);
         let new = self.dated(Alarm::of_device(recorded), now);
@@ -237,7 +238,7 @@ pub(super) fn act_on_alarm(
 }
 
 /// The ending of an open device alarm when the device sends the alarm again with another severity. A gateway that has
-/// stopped checking the alarm's condition reports this in the payload's `ending`.
+/// stopped checking the alarm's condition says so in the payload's member `ending`.
 fn device_ending(alarm: &core_alarm::Alarm) -> Ending {
     let said = alarm.payload.as_object().and_then(|members| members.get("ending")?.as_str());
     match alarm.severity {

@@ -87,8 +87,8 @@ impl Watch<'_> {
         self.follow_unknown_values(turn, ending.is_some());
     }
 
-    /// Updates the device's offline period and its alarm. `ending` is set if the turn determines whether the device is
-    /// offline.
+    /// Updates the device's offline period and its alarm. `ending` is set only if the turn has new evidence about the
+    /// device's availability, and is the reason to record if the period ends.
     fn follow_offline(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -154,7 +154,7 @@ impl Watch<'_> {
         true
     }
 
-    /// Postpones the alarm of an offline device after an operator has cleared it.
+    /// Schedules an offline device's alarm to reopen after `OFFLINE_ALARM_MS`, once an operator has cleared it.
     pub(super) fn rearm_offline_alarm(&mut self, turn: &mut Turn<'_, '_>, name: &str) {
         let due = turn.now().plus(OFFLINE_ALARM_MS);
         if name == OFFLINE_ALARM
@@ -245,7 +245,7 @@ impl Watch<'_> {
 }
 
 /// For a polled device, how long its gateway has been offline; zero while the gateway is connected and serves the
-/// device. Otherwise `None`.
+/// device. `None` if the device is not polled, or its gateway is connected but does not serve it.
 pub(super) fn polled_age_ms(turn: &Turn<'_, '_>) -> Option<u64> {
     let twin = turn.hooked.twin();
     let gateway = twin.last_gateway().filter(|_| is_polled(twin))?;

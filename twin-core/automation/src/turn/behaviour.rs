@@ -56,7 +56,8 @@ impl TwinBehaviour<'_> {
         state.invocations.iter().map(|open| open.until).chain(state.merged_until).min()
     }
 
-    /// Borrows the state of the twin's behaviour to change it; `None`: the twin has no behaviour.
+    /// Mutably borrows the state of the twin's behaviour, creating the state if needed. Returns `None` if the twin has
+    /// no behaviour.
     pub(super) fn edit_state(&mut self, turn: &mut Turn<'_, '_>) -> Option<&mut BehaviourState> {
         let number = turn.behaviour()?.number;
         let new = || Box::new(BehaviourState { number, ..BehaviourState::default() });
@@ -108,7 +109,7 @@ impl TwinBehaviour<'_> {
         let position = |basis: TurnBasis| (basis.revision, basis.incarnation, basis.consumed);
         let mut invocation = None;
         if reports > 0 && self.is_throttled(turn) && position(current) == position(basis) {
-            // The output is discarded, so the rest of its basis does not matter.
+            // The behaviour is throttled and its output is discarded, so the other fields of `basis` need not match.
             self.merge(turn, CauseKind::Reported, reports);
         } else if current != basis {
             return TwinResponse::Stale;
@@ -229,7 +230,8 @@ impl TwinBehaviour<'_> {
         Ok(invocation)
     }
 
-    /// Stores the code's new state, and counts the turn. `is_counted`: the turn also counts towards the throttle.
+    /// Stores the code's new state, and counts the turn. If `is_counted` is true, the turn also counts towards the
+    /// throttle on `desired` writes.
     fn count_turn(&mut self, turn: &mut Turn<'_, '_>, output: &BehaviourOutput, is_counted: bool) {
         let time = turn.now();
         let Some(state) = self.edit_state(turn) else { return };

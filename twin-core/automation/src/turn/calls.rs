@@ -21,7 +21,7 @@ use crate::limits::{ERROR_BYTES_MAX, KEPT_CALLS_BYTES_MAX, KEPT_CALLS_STEP_MS};
 use crate::request::TwinResponse;
 use crate::time::SiteTime;
 
-/// The totals of the call responses that a twin stores for replay on retries.
+/// The number and total size of the call responses that a twin stores for replay on retries, by expiry time.
 pub(super) struct Calls<'t> {
     pub(super) kept: Tracked<'t, Vec<KeptCallsStep>>,
 }
@@ -36,8 +36,8 @@ impl Calls<'_> {
         completion: CallCompletion,
     ) -> Result<TwinResponse, Refusal> {
         let CallCompletion { basis, key, has_effect, outcome } = completion;
-        // Check for room before checking for staleness. Otherwise, after one call is refused, the calls queued behind
-        // it would run again, only to be refused too.
+        // Check that there is room for the idempotency key before checking for staleness. Otherwise, after one call is
+        // refused, the calls queued behind it would run again, only to be refused too.
         if key.is_some() {
             self.check_room_for_key(turn)?;
         }

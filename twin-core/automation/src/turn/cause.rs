@@ -42,7 +42,7 @@ impl Report {
         let path = change.at.clone();
         let ops = match kind {
             ChangeKind::Merge(patch) => Some(ops_of_patch_at(&path, patch.clone())),
-            // The change replaces the whole section, so all remaining values come from it.
+            // The change replaces the whole section, so it may have set any property.
             _ if path.is_root() => None,
             ChangeKind::Replace(value) => Some(vec![Op::Replace { path, value: value.clone() }]),
             _ => Some(vec![Op::Remove { path }]),

@@ -105,8 +105,8 @@ impl Edits<'_> {
         verdict(turn, outcome, true)
     }
 
-    /// Stores an edit mark. The mark of a box's previous run is kept, in case a request from that run is still in
-    /// flight.
+    /// Stores an edit mark. The mark from before the box's last restart is kept, in case a request sent before the
+    /// restart is still in flight.
     fn mark(&mut self, turn: &mut Turn<'_, '_>, mark: EditMark) {
         let marks = self.marks.edit(turn);
         marks.retain(|old| old.gateway != mark.gateway || old.id.run != mark.id.run);

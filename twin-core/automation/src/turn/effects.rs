@@ -29,13 +29,13 @@ pub trait Environment {
     /// Returns true if the site's system alarms, which report health problems without any rule, are enabled.
     fn has_system_alarms(&self, site: &SiteId) -> bool;
 
-    /// The offset of the site's time zone from UTC at a time, in seconds; `None`: the site has no zone.
+    /// The offset of the site's time zone from UTC at a given time, in seconds; `None` if the site has no time zone.
     fn utc_offset_s(&self, site: &SiteId, at: WallTime) -> Option<i32>;
 
     /// The sizes of a site's mailbox and of its queue of messages to other sites.
     fn mail_bytes(&self, site: &SiteId) -> MailBytes;
 
-    /// Looks up the twin's departures in the site's record; `None`: there is none after this time.
+    /// Looks up the twin's departures after the given time in the site's record; `None` if it has no such departure.
     fn departures_after(&self, _: &SiteId, _: &TwinId, _: WallTime) -> Option<LaterDepartures> {
         None
     }
@@ -68,7 +68,7 @@ pub struct GatewayConnection {
     pub for_ms: u64,
 }
 
-/// A gateway that is offline while a rule finds its devices silent.
+/// An offline gateway whose devices a `silentFor` rule has found silent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfflineGateway {
     /// The rule. The site's alarm takes this rule's name.
@@ -85,7 +85,7 @@ pub struct OfflineGateway {
 pub enum OutageChange {
     /// The device went offline.
     Joined {
-        /// The gateway's reason.
+        /// The reason that the gateway gave for the device being offline.
         reason: String,
         /// When the outage's alarm is due.
         due: SiteTime,

@@ -64,7 +64,7 @@ impl Rules<'_> {
                 let detail = "the rule that made the edit has since been removed, or no longer applies to the twin";
                 return Err(Overruling::new("rule-changed", detail));
             }
-            // The cell has ended the rule itself.
+            // The cell has already ended the rule itself, so the firing writes nothing.
             submitted.edit.changes.clear();
             return Ok(());
         };
@@ -139,8 +139,8 @@ fn store_rule<'t>(turn: &Turn<'t, '_>, name: &DefinitionName) -> Option<&'t Rule
     turn.selected_rules().find(|rule| rule.name == *name && rule.runs_in_store)
 }
 
-/// Builds the `PropertyEdit` for one property of a firing. A rule's start conflicts with a current value that the box
-/// has not seen, unless that value is one that a rule writes.
+/// Builds the `PropertyEdit` for one property of a firing. The start of a rule conflicts if the property's current
+/// value differs from the value that the box saw, unless the current value is a rule's `desired` or `otherwise` value.
 fn change_of(turn: &Turn<'_, '_>, sent: &Edit, path: &Path, to: &Value, desired: &Value) -> PropertyEdit {
     let current = lookup(desired, path).unwrap_or(&Value::Null);
     let mut written = turn.selected_rules().filter_map(|rule| rule.property(path));

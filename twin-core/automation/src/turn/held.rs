@@ -122,8 +122,8 @@ fn held_values(
     held
 }
 
-/// Modifies a revert to write an active rule's value wherever the recorded old value is the one that the rule leaves
-/// when it ends. Any other old value was set by another writer, and is restored as recorded.
+/// Modifies a revert to write an active rule's value wherever the recorded old value equals the value that the property
+/// will have after that rule ends. Any other old value was set by another writer, and is restored as recorded.
 fn revert_to_rules(
     changed: &mut [FleetChangedProperty],
     twin: &Twin,
@@ -160,8 +160,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Lets rules keep holding the properties that a put has removed by omission, since the device still has their
-    /// values.
+    /// Lets rules keep holding the properties that a put has removed by omitting them, since the device still has the
+    /// rules' values for these properties.
     fn hold_removed(&mut self, turn: &mut Turn<'_, '_>, before: &[HeldValue]) {
         for HeldValue { path, .. } in before {
             let desired = turn.hooked.twin().desired().map(twin_core::section::Section::to_value).unwrap_or_default();
@@ -172,7 +172,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Makes the rules hold the properties again that this turn's revert has set to the rules' values.
+    /// Restores each rule's hold on the properties that this turn's revert has set to the rule's values.
     fn hold_reverted(&mut self, turn: &mut Turn<'_, '_>, reverted: &[RevertedProperty]) {
         self.adopt_store_rules(turn);
         for RevertedProperty { rule, property, version_before } in reverted {
@@ -194,7 +194,8 @@ fn active_properties(
     active.flat_map(|rule| rule.properties.iter().map(|property| (&rule.name, property)))
 }
 
-/// Replaces `expected` at `path` in the recorded old values of `desired`. Returns whether any value was replaced.
+/// Replaces `expected` with `value` at `path` in the recorded old values of `desired`. Returns whether any value was
+/// replaced.
 fn replace_old_value(changed: &mut [FleetChangedProperty], path: &Path, expected: &Value, value: &Value) -> bool {
     let mut is_replaced = false;
     for property in changed.iter_mut().filter(|property| !matches!(property.left, PropertyAfterChange::Tag(_))) {

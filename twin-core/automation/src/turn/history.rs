@@ -30,9 +30,10 @@ use crate::time::SiteTime;
 /// Marks a report as history (a late reading) if it would end an alarm without being evidence that the cause is gone.
 /// Returns the agenda's `recoveries` after the report, if they differ from `stored`.
 ///
-/// A new box, or a box of an earlier release, does not know the time of the newest reading, so a report measured well
-/// before the alarm is also marked as history. A redated report may be a resend, so it ends an alarm only after redated
-/// reports have met the ending condition for `DOUBTFUL_RECOVERY_MS`.
+/// A report measured well before the alarm is marked here, since a new box, or a box of an earlier release, does not
+/// know the time of the newest reading. A redated report (one whose unusable timestamp was replaced by its arrival
+/// time) may be a resend, so it ends an alarm only after redated reports have met the ending condition for
+/// `DOUBTFUL_RECOVERY_MS`.
 pub(super) fn guard_alarms(
     report: &mut PackedReport,
     hooked: &HookedTurn<'_>,
@@ -64,8 +65,9 @@ pub(super) fn guard_alarms(
         if !rule.reads_any(report) {
             recoveries.extend(running.copied());
         } else if !is_redated {
-            // Reports from a backlog are never older than the reading that started the rule. Store rules are exempt:
-            // the box itself ends them, and the box's firings can arrive before its reports.
+            // This check spares ordinary backlogs, whose reports are never older than the reading that started the
+            // rule. Store rules are exempt: the box itself ends them, and the box's firings can arrive before its
+            // reports.
             let started_at = alarm.opened_at.minus_ms(for_ms(rule) + LATE_READING_MS);
             is_history |=
                 is_late && !rule.runs_in_store && measured_at < started_at.min(twin.heard_at()) && would_end();
@@ -101,7 +103,7 @@ pub(super) struct LateReadings<'t> {
 }
 
 impl LateReadings<'_> {
-    /// Applies [`guard_alarms`] to a report that the turn itself has made.
+    /// Applies [`guard_alarms`] to a report that the turn has derived from a device's message.
     pub(super) fn guard(&mut self, turn: &mut Turn<'_, '_>, report: &mut PackedReport) {
         let changed = guard_alarms(report, turn.hooked, turn.definitions, turn.alarms(), &self.recoveries);
         self.store_recoveries(turn, changed);
@@ -146,8 +148,8 @@ impl LateReadings<'_> {
             return;
         }
 
-        // After a long gap, the previous late reading cannot be assumed to have held until this one: current readings
-        // may lie between them.
+        // After a long gap, the previous late reading's value cannot be assumed to have lasted until this reading:
+        // other readings, which arrived on time, may have been measured in between.
         let is_after_gap = before.is_some_and(|state| state.measured_at < measured_at.minus_ms(HISTORY_GAP_MS));
         let step = PhaseStep { is_edited: is_after_gap, counts: false, is_approximate: false };
         let transitions = phase.step(conditions, phase_time(measured_at), step);

@@ -111,7 +111,8 @@ pub(super) fn take_message(
     message: Box<Message>,
     once: Option<KeyedChange>,
 ) -> Result<TwinResponse, Refusal> {
-    // Checked first, as the behaviour or the mailbox may have changed since an earlier attempt was accepted.
+    // Check the idempotency key first, since the behaviour or the mailbox may have changed after an earlier attempt was
+    // accepted.
     if let Some(once) = &once
         && turn.hooked.has_key(once)?
     {
@@ -141,7 +142,7 @@ pub(super) fn runs_on(turn: &Turn<'_, '_>, kind: CauseKind) -> bool {
     turn.behaviour().is_some_and(|behaviour| behaviour.on.contains(&kind))
 }
 
-/// Must events, reminders and messages from outside the site wait?
+/// Returns true if the site's mailbox is so full that events, reminders and messages from outside the site must wait.
 pub(super) fn is_mailbox_full(turn: &Turn<'_, '_>) -> bool {
     turn.environment.mail_bytes(&turn.site).mailbox >= MAILBOX_REFUSE_BYTES
 }

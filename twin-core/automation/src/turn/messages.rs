@@ -1,7 +1,7 @@
-//! Turns a device's message into reports, by its template's `messages`.
+//! Converts a device's message into reports, using the `messages` map of the device's template.
 //!
-//! **Invariant:** the message's event and its reports are one commit. A message that the map cannot read is still
-//! published, and is counted.
+//! **Invariant:** the message's event and its reports are committed together. A message that the map cannot read is
+//! still published, and is counted as unreadable.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -40,7 +40,7 @@ pub(super) const TELEMETRY: &str = "telemetry";
 /// A device's message.
 pub(super) struct Message {
     body: serde_json::Value,
-    /// The Plug and Play component that has sent it.
+    /// The Plug and Play component that sent the message.
     component: Option<String>,
 }
 
@@ -67,7 +67,7 @@ impl Message {
         if !matches!(payload, Payload::Text(_)) {
             return Some(Ok(Self { body: whole, component: None }));
         }
-        // Ignore a last will: its values were fixed when the device connected.
+        // Ignore an MQTT last will, since its values date from when the device connected.
         if whole.pointer("/properties/iothub-MessageType").is_some_and(|kind| kind == "Will") {
             return None;
         }
@@ -102,7 +102,7 @@ pub(crate) fn is_mapped(map: &ValueMap, path: &Path) -> bool {
 pub(super) struct Applied {
     /// The message had a new, current reading.
     pub(super) is_heard: bool,
-    /// The error of the last part that was unreadable.
+    /// The error from the last unreadable part of the message.
     pub(super) unreadable: Option<String>,
 }
 
@@ -199,7 +199,7 @@ impl DeviceMessages<'_, '_, '_> {
             self.turn.hooked.report(&ops).map_err(|refusal| refusal.to_string())?;
             declare_unknown(self.turn, patch);
             // Once this turn has reached its limit on transitions, rules are next evaluated in a follow-up turn, which
-            // sees only the list's last reading. So evaluate this reading as a late reading.
+            // sees only the message's last reading. So evaluate this reading as a late reading.
             if !self.turn.has_room_for_transition()
                 && let Ok(twin) = self.turn.hooked.twin_with(&ops)
             {
@@ -269,8 +269,8 @@ fn expire_values(
     let listened_ms = listened_ms(turn, map);
     let slack_ms = precision_ms(&map.expect.of_device().unwrap_or_default());
     for path in turn.definitions.monitored_paths(TwinFields::Live(turn.hooked.twin())) {
-        // Skip values outside the map, which the device may report directly and only once. A value that an edit has
-        // removed from the map must still expire.
+        // Skip values that the map does not cover, since the device may report them directly, and only once. A value
+        // that an edit has removed from the map must still expire.
         if !map.reported.contains_key(&*path.keys()[0]) && !watch.freshness.has(path) {
             continue;
         }
@@ -295,8 +295,8 @@ fn follow_clock(turn: &mut Turn<'_, '_>, patch: &ReportPatch) {
     turn.hooked.declare(declared);
 }
 
-/// Adds a patch's unknown values to the device's availability. The cluster raises `sensor-fault` for those that a
-/// rule or series reads.
+/// Adds a patch's unknown values to the device's declared availability. The cluster raises `sensor-fault` if a rule or
+/// series reads any of these values.
 fn declare_unknown(turn: &mut Turn<'_, '_>, patch: &ReportPatch) {
     if patch.unknown.is_empty() {
         return;
@@ -305,7 +305,7 @@ fn declare_unknown(turn: &mut Turn<'_, '_>, patch: &ReportPatch) {
     for (path, reason) in patch.unknown.iter().filter(|(path, _)| is_declarable(path)) {
         let value = UnknownValue::new(path.clone(), reason, false).with_expiry(patch.expired.contains(path));
         match declared.unknown.iter().position(|known| known.path == *path) {
-            // A reason that varies from message to message does not count as a change.
+            // Ignore a change of only the reason, which may vary from message to message.
             Some(at) if declared.unknown[at].is_expired != value.is_expired => declared.unknown[at] = value,
             None if declared.unknown.len() < UNKNOWN_VALUES_MAX => declared.unknown.push(value),
             _ => {}

@@ -156,7 +156,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
             }
             TwinRequest::CompleteCall(completion) => {
                 match calls.complete(turn, twin_behaviour, reminders, *completion)? {
-                    // A call that only reads must not become a write.
+                    // A read-only call must not become a write, so skip `settle`.
                     response if turn.effects.is_empty() => return Ok(response),
                     response => response,
                 }
@@ -204,7 +204,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
         Ok(response)
     }
 
-    /// Consumes the wake-up row at `due`, and does the work that only a timer starts.
+    /// Consumes the wake-up row at `due`, and runs the work that is triggered only by timers.
     fn wake(&mut self, due: SiteTime) {
         let turn = &mut self.turn;
         turn.effects.wakes_removed.push(due);
@@ -271,8 +271,8 @@ fn follow_events(turn: &mut Turn<'_, '_>, age_ms: u64) {
     }
 }
 
-/// Empties the agenda of a deleted twin, clears its alarms, and removes its rows. Its blocks of series and its record
-/// stay with the site.
+/// Empties the agenda of a deleted twin, clears its alarms, and removes its rows. The site keeps the twin's series
+/// blocks and record entries.
 pub(super) fn forget_twin(turn: &mut Turn<'_, '_>, agenda: &mut Agenda) {
     if agenda.is_empty() {
         return;

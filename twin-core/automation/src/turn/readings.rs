@@ -28,7 +28,7 @@ use crate::request::SeriesView;
 pub(super) struct Readings<'t> {
     pub(super) steps: Tracked<'t, Vec<(u64, Point)>>,
     unconfirmed: Tracked<'t, Vec<u64>>,
-    /// The twin has no departure after this time.
+    /// A time after which the twin is known to have no departure.
     pub(super) in_tenure_at: Option<WallTime>,
 }
 
@@ -66,7 +66,7 @@ impl<'t> Readings<'t> {
         turn.selection.series.iter().map(view).collect()
     }
 
-    /// Ends the series that were removed or no longer select the twin. Only a kept series retains its points.
+    /// Ends the series that were removed or no longer select the twin. Only a series with `keep` retains its points.
     pub(super) fn drop_unselected_series(&mut self, turn: &mut Turn<'_, '_>) {
         let definitions = turn.definitions;
         let selection = turn.selection;
@@ -114,7 +114,7 @@ impl<'t> Readings<'t> {
             if report.past.is_none() && self.unconfirmed.contains(&series.number) {
                 self.unconfirmed.edit(turn).retain(|number| *number != series.number);
             }
-            // A late reading leaves the current step alone.
+            // A late reading from an earlier step is stored directly, and does not replace the current step.
             if report.past.is_some() && step_of(&self.steps, series.number).is_some_and(|step| start_s < step.start_s) {
                 turn.effects.points.push((series.number, Some(point)));
             } else {
@@ -217,8 +217,8 @@ fn reported<'a>(turn: &'a Turn<'_, '_>, report: &'a Report, path: &Path) -> Opti
     is_carried.then(|| twin.scalar(SectionKind::Reported, path)).flatten()
 }
 
-/// Parses a time in ISO 8601, or as a Unix timestamp. Also returns `None` for a time without a zone, which may be
-/// local, and for an implausible time from a wrong clock.
+/// Parses a time in ISO 8601, or as a Unix timestamp. Returns `None` for an invalid time, for a time without a zone
+/// (which may be local time), and for an implausible time from a wrong clock.
 fn timestamp(value: Scalar<'_>, now: WallTime) -> Option<WallTime> {
     let time = if let Scalar::Text(text) = value { parse_zoned_time(text)? } else { epoch_time(number(value)?) };
     (READING_TIME_MIN..=now.plus(READING_AHEAD_MAX)).contains(&time).then_some(time)

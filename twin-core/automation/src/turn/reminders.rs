@@ -108,7 +108,7 @@ impl Reminders<'_> {
     /// number of missed periods.
     pub(super) fn fire(&mut self, turn: &mut Turn<'_, '_>) {
         let now = turn.now();
-        // Reminders beyond the limit of a turn fire in the next turn.
+        // Reminders that exceed the per-turn limit fire in the next turn.
         self.not_before = now.plus(1);
         for _ in 0..TURN_REMINDERS_MAX {
             let earliest = self.pending.iter().enumerate().min_by_key(|(_, reminder)| reminder.due);

@@ -1,4 +1,4 @@
-//! Finds the alarm rules that stop covering a twin because of a retag or a deletion, for the site's record.
+//! Finds the alarm rules that stop covering a twin because its tags change or it is deleted, for the site's record.
 
 use twin_core::history::Author;
 use twin_core::numbers::Version;
@@ -20,8 +20,9 @@ fn is_known(rule: &Rule, twin: &Twin) -> bool {
 }
 
 impl RulesBefore {
-    /// Collects the twin's alarm rules. A rule without `where` counts only if it is `required`, or if the twin has the
-    /// values that the rule reads or a sensor fault. This excludes unrelated devices such as shelf labels.
+    /// Collects the twin's alarm rules. A rule without `where` counts only if it is `required`, if the twin has the
+    /// values that the rule reads, or if the twin has a sensor fault. This excludes unrelated devices such as shelf
+    /// labels.
     pub(super) fn of(definitions: &Definitions, selection: &Selection, twin: &Twin) -> Self {
         let has_fault = twin.availability().is_some_and(|stored| !stored.declared.unknown.is_empty());
         let judging = selection.rules.iter().filter_map(|at| {

@@ -95,7 +95,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Clears `rule-flapping` and `rule-failed` if the last rule that caused them no longer applies to the twin.
+    /// Clears `rule-flapping` and `rule-failed`, each once no rule that caused that alarm applies to the twin any more.
     pub(super) fn clear_alarms_about_rules(&self, turn: &mut Turn<'_, '_>, ending: Ending) {
         let now = turn.hooked.now();
         if !self.states.iter().any(|state| state.phase.is_flapping()) {

@@ -139,7 +139,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Lets an active rule open its alarm again, after an operator has cleared it. Its `desired` values stay.
+    /// Lets an active rule reopen its alarm after an operator has cleared the alarm. The rule's `desired` values stay
+    /// in place.
     pub(super) fn rearm(&mut self, turn: &mut Turn<'_, '_>, name: &str) {
         let silence_ms = turn.selected_rules().find_map(|rule| match rule.trigger {
             Trigger::Silence { for_ms } if rule.name.as_str() == name => Some(for_ms),
@@ -154,7 +155,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Ends the rules that were removed or no longer select the twin, or have moved between cluster and store.
+    /// Ends each rule that was removed, no longer selects the twin, or has switched between running in the cluster and
+    /// running in the store.
     fn end_unselected_rules(&mut self, turn: &mut Turn<'_, '_>) {
         for at in 0..self.states.len() {
             let state = &self.states[at];
@@ -337,8 +339,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Postpones the end of the backlog. Adds some slack, so that only a few of the backlog's reports rewrite the
-    /// agenda.
+    /// Postpones the time at which the backlog counts as over. Adds some slack, so that only a few of the backlog's
+    /// reports rewrite the agenda.
     fn extend_backlog(&mut self, turn: &mut Turn<'_, '_>) {
         let earliest = turn.now().plus(BACKLOG_QUIET_MS);
         let until = self.backlog_until.filter(|until| *until >= earliest).unwrap_or_else(|| {

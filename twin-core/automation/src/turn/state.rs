@@ -48,7 +48,7 @@ pub struct TwinAutomation {
     agenda: Agenda,
     /// A time after which the twin is known to have no departure. Cached, so that a backlog costs one lookup.
     in_tenure_at: Option<WallTime>,
-    /// Whether the latest posted message was refused, and will be retried.
+    /// Whether the message most recently posted to a template was refused, and must be retried by its sender.
     has_deferred_message: bool,
 }
 
@@ -121,7 +121,8 @@ impl TwinAutomation {
         self.take_command(hooked, command, environment).effects
     }
 
-    /// Publishes a message that was posted to a template as the twin's event, which the template's map then reads.
+    /// Takes a message that was posted to a template, and publishes it as an event of the twin. The template's map then
+    /// reads that event.
     fn ingest(
         &mut self,
         hooked: &mut HookedTurn<'_>,
@@ -322,7 +323,7 @@ impl TwinAutomation {
         }
     }
 
-    /// Brings the selection up to date, and returns the twin's site; `None`: the twin does not exist.
+    /// Updates the cached selection of definitions, and returns the twin's site; `None` if the twin does not exist.
     fn select<'a>(&mut self, twin: &'a Twin) -> Option<&'a SiteId> {
         let version = twin.tags_version();
         if self.selected_for != version {
@@ -341,8 +342,8 @@ impl TwinAutomation {
             && environment.mail_bytes(site).mailbox >= MAILBOX_REFUSE_BYTES
     }
 
-    /// Drops from a retained report (a cached value of unknown age) the values that could end a rule or reset its
-    /// timer.
+    /// Removes from a retained report (a cached value of unknown age) any values that could end a rule or reset a
+    /// rule's timer.
     fn without_retained_rule_values(&self, mut command: TwinCommand) -> TwinCommand {
         if let TwinCommand::Report { report, .. } = &mut command
             && report.provenance().origin == ReportOrigin::Retained

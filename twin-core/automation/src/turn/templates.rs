@@ -13,8 +13,8 @@ use crate::limits::TEMPLATES_NAMED_MAX;
 /// The alarm of a device that was created without the values of its templates.
 pub(super) const FAILED_ALARM: &str = "template-failed";
 
-/// Adds the templates' values to a user's command for a twin that does not exist. If there are any such values, returns
-/// the twin with only the user's own tags.
+/// Adds the templates' values to a user's command for a twin that does not exist. If any values are added, returns a
+/// draft of the twin that has only the tags that the user gave.
 pub(super) fn complete_command(definitions: &Definitions, id: &TwinId, command: &mut TwinCommand) -> Option<Twin> {
     let (site, tags, desired) = match command.bare_mut() {
         TwinCommand::Once(once) => return complete_command(definitions, id, &mut once.change),
@@ -49,8 +49,8 @@ pub(super) fn is_of_device(command: &TwinCommand) -> bool {
     matches!(command.bare(), TwinCommand::Attach { .. } | TwinCommand::ChangeBoth { .. })
 }
 
-/// Adds the templates' values to a twin that its device has just created. After an error the twin exists without them,
-/// so that its reports are still accepted.
+/// Adds the templates' values to a twin that its device has just created. On error, the twin is kept without these
+/// values, so that its reports are still accepted.
 pub(super) fn complete_twin(definitions: &Definitions, hooked: &mut HookedTurn<'_>) -> Result<(), Refusal> {
     let twin = hooked.twin();
     let (Some(site), Some(Value::Object(own))) =

@@ -113,7 +113,8 @@ impl<'t, 'h> Turn<'t, 'h> {
         self.selection.rules.iter().map(move |at| &definitions.rules[*at])
     }
 
-    /// May another rule start or end in this turn? If not, schedules another turn immediately.
+    /// Returns true if the per-turn limit allows another rule to start or end. If not, schedules another turn
+    /// immediately.
     pub(super) fn has_room_for_transition(&mut self) -> bool {
         let has_room = self.effects.counts.transitions < TURN_TRANSITIONS_MAX as u64;
         if !has_room {
@@ -127,7 +128,7 @@ impl<'t, 'h> Turn<'t, 'h> {
         rule.is_in_force(Some(at), self.environment.utc_offset_s(&self.site, at))
     }
 
-    /// The map of the template that reads the twin's messages.
+    /// The template's map that converts the twin's messages into reports.
     pub(super) fn message_map(&self) -> Option<&'t ValueMap> {
         Some(&self.definitions.templates[self.selection.messages?].messages.as_ref()?.values)
     }

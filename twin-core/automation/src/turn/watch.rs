@@ -31,7 +31,8 @@ fn with_state(declared: DeviceAvailability, state: Option<AvailabilityState>, re
     changed
 }
 
-/// Monitors a twin's device: its silence, its offline period and its faulty values.
+/// Monitors a twin's device: how long it has been silent, how long it has been offline, and which of its values are
+/// faulty.
 pub(super) struct Watch<'t> {
     pub(super) device: Tracked<'t, Option<Box<DeviceWatch>>>,
     pub(super) offline: Tracked<'t, Option<Box<OfflinePeriod>>>,
@@ -84,7 +85,7 @@ impl Watch<'_> {
         if let Some(at) = heard_at.filter(|at| *at > watch.heard_until).or_else(|| is_new.then(|| turn.now())) {
             watch.heard_until = at.plus(precision_ms(&within));
         }
-        // Cap `heard_until`, since `expect`, and with it the precision, may have been shortened.
+        // Cap `heard_until`, since an edit may have shortened `expect`, from which the precision is derived.
         watch.heard_until = watch.heard_until.min(turn.now().plus(precision_ms(&within)));
         let due = within.ms().map(|ms| watch.heard_until.plus(ms));
         let hint = if watch.unreadable > 0 { " that could be read; see `twinctl messages twin`" } else { "" };

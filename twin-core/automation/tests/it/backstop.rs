@@ -20,8 +20,8 @@ fn watched(members: &str) -> Case {
     unwatched(&format!(r#"{COLD}, "watch": true{members}"#))
 }
 
-/// A fridge with an explicit rule instead of a watch. The rule's `when` is the temperature followed by the comparison
-/// `when`.
+/// A fridge with an explicit rule instead of a watch. The parameter `when` is a comparison such as `> 8`, which the
+/// rule applies to the temperature.
 fn guarded(when: &str, members: &str) -> Case {
     let mut case = unwatched(COLD);
     let rule =

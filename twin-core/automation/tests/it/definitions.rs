@@ -1,4 +1,4 @@
-//! Mistakes in definitions.
+//! Refusals of invalid definitions.
 
 use twin_automation::DefinitionKind::{Filter, Rule, Series, Sink, Template};
 use twin_automation::limits::READING_BYTES_MAX;

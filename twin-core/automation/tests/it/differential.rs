@@ -71,7 +71,7 @@ impl Step {
     }
 }
 
-/// What has happened since the box's link to the cell was cut.
+/// Records the relevant events since the box lost its connection to the cell.
 #[derive(Default)]
 struct Outage {
     has_set_value: bool,
@@ -147,8 +147,8 @@ impl Pair {
             Step::SwapBoxes => self.between_rests(|pair| {
                 std::mem::swap(&mut pair.store.disk, &mut pair.other_disk);
                 pair.store.kill();
-                // Sync first, since starting a rule under the swapped-in box's outdated definitions would be a
-                // conflict.
+                // Sync first, since a conflict would result if the replacement box started a rule under its outdated
+                // definitions.
                 pair.sync();
             }),
             Step::Backup => self.between_rests(|pair| pair.backup = (pair.store.cell.clone(), pair.reference.clone())),

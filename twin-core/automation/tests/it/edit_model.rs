@@ -1,5 +1,5 @@
-//! A box and its cell under seeded kills, lost responses, late requests and writes from both sides, against a reference
-//! model.
+//! Model-based test of a box and its cell, under seeded kills, lost responses, delayed requests and writes from both
+//! sides.
 
 use twin_automation::store::{Edit, EditId, Outcome, Verdict};
 use twin_core::value::Value;

@@ -1,4 +1,5 @@
-//! Only a reading or the alarm's source ends an alarm as recovered.
+//! The reasons for which alarms end. An alarm ends as recovered only because of a reading, or a report from the alarm's
+//! source.
 
 use twin_automation::{AlarmChange, DefinitionKind, Ending, ItemContent, OutageChange};
 use twin_core::availability::AvailabilityState::{Offline, Polled};
@@ -67,7 +68,8 @@ fn an_edited_rule_or_limit_is_not_a_recovery_although_reports_follow() {
     });
     ends_as(Ending::Edited, |fridge| set_limit(fridge, 80));
     ends_as(Ending::Edited, |fridge| edit(fridge, r#""alarm": {}"#, r#""desired": {"fan": true}"#));
-    // A reading starts the timer that ends the rule, and the edit prevents the next reading from resetting it.
+    // A reading starts the timer that ends the rule. The limit is then edited, so the next reading does not reset that
+    // timer.
     ends_as(Ending::Edited, |fridge| {
         fridge.report(4);
         set_limit(fridge, 80);

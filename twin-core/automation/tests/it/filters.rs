@@ -10,7 +10,7 @@ use crate::fridge::{Fridge, json};
 
 const LABEL: &str = r#"{"where": "tags.kind = 'label'", "desired": {"properties": {"price": {"type": "number", "minimum": 0}}, "additionalProperties": false}}"#;
 
-/// The pointer of a filter's refusal.
+/// The JSON pointer in a filter's refusal.
 fn refused(result: Result<(), Refusal>) -> String {
     let Err(Refusal::Rule(violation)) = result else { panic!("{result:?}") };
     assert_eq!(violation.code, "filter:label");

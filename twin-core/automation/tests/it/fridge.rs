@@ -360,7 +360,7 @@ impl Fridge {
         self.turn(TwinCommand::Report { sender: sender(), first: seq, last: seq, report }).unwrap();
     }
 
-    /// Declares an availability that began `age_s` seconds ago, and has held for `lasted_s`.
+    /// Declares an availability that began `age_s` seconds ago, and lasted for `lasted_s` seconds.
     pub(crate) fn declare(&mut self, availability: DeviceAvailability, age_s: u64, lasted_s: u64) {
         self.declarations += 1;
         let declaration = Box::new(Declaration {

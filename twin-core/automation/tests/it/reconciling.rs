@@ -1,4 +1,4 @@
-//! Reconciling a box and its cell that disagree about a rule or a behaviour's alarm, after a restore, a takeover by
+//! Reconciliation when a box and its cell disagree about a rule or a behaviour's alarm, after a restore, a takeover by
 //! another box, an edit or an upgrade.
 
 use twin_automation::DefinitionKind;

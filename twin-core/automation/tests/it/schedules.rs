@@ -3,7 +3,7 @@
 use crate::fridge::Fridge;
 
 const HOUR: u64 = 3600;
-/// The test's second for Sunday at 01:00 UTC, the hour at which Europe changes to and from summer time.
+/// The test time, in seconds, of Sunday at 01:00 UTC: the hour at which Europe changes to and from summer time.
 const CHANGE: u64 = 41 * HOUR;
 
 fn fridge(during: &str) -> Fridge {

@@ -1,4 +1,4 @@
-//! A sink that was notified of an alarm is notified of its end.
+//! A sink that was notified of an alarm is also notified when that alarm ends.
 
 use twin_automation::{
     Alarm, AlarmAction, AlarmSelector, AlarmSource, DefinitionKind, Definitions, Item, ItemContent, TwinFields,
@@ -13,7 +13,7 @@ use crate::fridge::Fridge;
 const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {}}"#;
 const FOR_FRIDGES: &str = r#"{"format": "webhook", "where": "tags.kind = 'fridge'"}"#;
 
-/// A fridge with an open alarm, whose only sink is `all`.
+/// A fridge with an open alarm and a single sink, named `all`, whose definition is `sink`.
 fn warm_fridge(sink: &str) -> Fridge {
     let mut fridge = Fridge::with_rule(WARM);
     fridge.define(DefinitionKind::Sink, "all", sink);

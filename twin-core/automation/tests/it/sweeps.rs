@@ -1,4 +1,4 @@
-//! Which edits of definitions wake a twin.
+//! Tests of which definition edits wake a twin.
 
 use twin_automation::DefinitionKind::{Rule, Series};
 use twin_automation::DefinitionSet;

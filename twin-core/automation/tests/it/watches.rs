@@ -7,7 +7,7 @@ use crate::fridge::{Fridge, json, name};
 const FRIDGE: &str = r#""unit": "°C", "decimals": 1, "min": 2, "max": 8, "maxTag": "limit", "watch": {"critical": 4}"#;
 const KEPT: &str = r#"{"where": "tags.kind = 'oven'", "path": "properties.reported.temperature", "keep": "30d"}"#;
 
-/// Drains the sink's alarms, each with the last part of its name, and its severity or ending.
+/// Drains the sink's items, and describes each alarm by the last part of its name, followed by its severity or ending.
 fn told(fridge: &mut Fridge) -> Vec<String> {
     let alarms = fridge.items.drain(..).filter_map(|item| {
         let ItemContent::Alarm(_, alarm) = item.content else { return None };

@@ -93,7 +93,8 @@ impl JobExecution {
         let text = |name| stored?.get(name)?.as_str();
         let number = |name| integer(stored?, name);
 
-        // If `reported` has the same job, convergence counts it as applied, so it has succeeded and must not run again.
+        // If `reported` holds the same job as `desired`, convergence counts the job as applied, so the job has
+        // succeeded and must not run again.
         let status = if reported.get(&job_path()).as_ref() == Some(&job) {
             JobStatus::Succeeded
         } else {

@@ -22,7 +22,7 @@ pub(super) fn job_path() -> Path {
     Path::from_keys([JOB])
 }
 
-/// Is the path that of the job, or of a member of it?
+/// Returns true if the path points to the job or to one of its members.
 pub fn is_in_job(path: &Path) -> bool {
     path.keys().first().is_some_and(|key| **key == *JOB)
 }

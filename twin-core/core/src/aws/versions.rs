@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** no shadow's version exceeds the twin's [state version](crate::view::TwinView::state_version). A twin
 //! that stores no shadow versions uses its state version for all shadows. So no version decreases when a twin begins to
-//! store them, or drops them in a restore.
+//! store shadow versions, or loses them in a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 

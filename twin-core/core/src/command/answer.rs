@@ -38,7 +38,8 @@ pub enum CommandAnswer {
         /// When the device was last heard from, as far as the active grain knows.
         last_activity: WallTime,
     },
-    /// The outcome of a [`TwinCommand::Once`](super::TwinCommand::Once), carried out now or earlier.
+    /// The outcome of a [`TwinCommand::Once`](super::TwinCommand::Once), whether it was executed by this request or by
+    /// an earlier request with the same key.
     Once(Box<IdempotentAnswer>),
     /// The outcome of a [`TwinCommand::SteerBriefly`](super::TwinCommand::SteerBriefly) or
     /// [`TwinCommand::PutBriefly`](super::TwinCommand::PutBriefly).
@@ -67,11 +68,11 @@ pub enum CommandAnswer {
         desired_version: Version,
         /// The newer attachment that has since taken the device over from this `Stay`, if any.
         lost_to: Option<Box<LatestAttachment>>,
-        /// In a takeover from another gateway: the age of the twin's latest reading, in milliseconds. Any older reports
-        /// from the new gateway's `Stay` are outdated.
+        /// Set only in a takeover from another gateway: the age of the twin's latest reading, in milliseconds. Reports
+        /// from the new gateway's `Stay` that are older than this reading are outdated.
         reading_age_ms: Option<u64>,
     },
-    /// Not attached: another gateway serves the device. Gateways get
+    /// The attach was refused, because another gateway serves the device. The attaching gateway receives
     /// [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
     Held(Box<LatestAttachment>),
     /// The requested delta of `desired`.
@@ -107,7 +108,7 @@ pub struct DesiredDelta {
     pub snapshot: bool,
     /// The changes.
     pub ops: Vec<Op>,
-    /// The paths of the `Replace` operations that replace one object with another. Sent as a merge patch, they would
-    /// leave members of the old object behind.
+    /// The paths of the `Replace` operations that replace one object with another. If these operations were sent as a
+    /// merge patch, members of the old object would be left behind.
     pub renewed: Vec<Path>,
 }

@@ -3,12 +3,12 @@
 //! The first attach reveals which version the gateway has. If that version is newer than the backup, and the restore
 //! enabled holds, the device is **held**: its gateway gets only the properties written since the restore. If the
 //! gateway's version is already in the twin's new lineage, it must come from an earlier restore of the same backup, and
-//! the twin's version then jumps above it.
+//! the twin's version then jumps above the gateway's.
 //!
-//! Holds are implemented in the cell, so they also work with gateways of earlier releases. Adopting a gateway's copy
-//! instead would let a store decide `desired`.
+//! Holds are implemented in the cell, so they also work with gateways of earlier releases. The cell does not adopt the
+//! gateway's copy, since that would let a store dictate `desired`.
 //!
-//! **Invariant:** a hold ends with a new version, below which every gateway gets a snapshot.
+//! **Invariant:** ending a hold creates a new version, and every gateway with a lower version gets a snapshot.
 
 use super::{Desired, Tombstone};
 use crate::command::DesiredDelta;
@@ -27,8 +27,8 @@ crate::record! {
         /// Whether the device is held. Must stay the first field, since [`StoredTwin`](crate::view::StoredTwin) reads
         /// it in place.
         is_held: bool,
-        /// A gateway that attaches with a version of `desired` above this one is held; `None` if no gateway is to be
-        /// held.
+        /// The device is held if its gateway attaches with a version of `desired` above this threshold; `None` if the
+        /// device is not to be held.
         holds_above: Option<Version>,
         /// The properties written since the restore, each with the version of its last write.
         written: Vec<Tombstone>,
@@ -52,8 +52,8 @@ impl Desired {
         let restored =
             earlier.map_or(Restored { is_held: false, holds_above, written: Vec::new() }, |earlier| *earlier);
         self.restored = Some(Box::new(Restored { is_held: false, ..restored }));
-        // Remove the AWS job: the device may have run it, and later jobs, since the backup. The result can be ignored,
-        // since a removal breaks no document rule.
+        // Remove the AWS job, since the device may have run this job, and later jobs, after the backup was taken. The
+        // result can be ignored, since a removal breaks no document rule.
         let job = Op::Remove { path: Path::from_keys([crate::aws::JOB]) };
         drop(self.section.apply(vec![job], self.section.updated()));
         self.section.raise(raise);
@@ -72,8 +72,8 @@ impl Desired {
         self.restored.as_ref().is_some_and(|restored| restored.is_held)
     }
 
-    /// Returns the section as it is after an attach by a gateway that has version `knows`; `None` if it is unchanged.
-    /// `is_first` is set if the twin has no mark for this gateway yet.
+    /// Returns the section's state after an attach by a gateway that has version `knows`; `None` if the state is
+    /// unchanged. `is_first` is true if the twin has no deduplication mark for this gateway yet.
     pub(crate) fn after_attach(&self, knows: Version, is_first: bool) -> Option<Self> {
         let version = self.section.version();
         let is_unseen = self.restored.is_some() && !self.is_held();
@@ -183,8 +183,8 @@ impl Desired {
         Ok(Some(self.held_delta(before).map(|delta| delta.ops).or(effective).unwrap_or_default()))
     }
 
-    /// The delta for a held gateway: the properties written after its version. `None` if a gateway at `since` is not
-    /// held.
+    /// The delta for a held device's gateway: the properties written after version `since`. `None` if the hold does not
+    /// apply to a gateway at that version.
     pub(super) fn held_delta(&self, since: Version) -> Option<DesiredDelta> {
         let restored =
             self.restored.as_ref().filter(|restored| restored.is_held && restored.holds_above < Some(since))?;

@@ -17,7 +17,8 @@ pub trait TurnHook: Send + Sync {
     /// The hook's name, which is unique in its cell.
     fn name(&self) -> &'static str;
 
-    /// Does the hook have any work? If not, it sees only requests addressed to it. Called in every turn.
+    /// Returns true if the hook takes part in ordinary commands. An inactive hook sees only the requests addressed to
+    /// it. Called in every turn.
     fn is_active(&self) -> bool;
 
     /// Carries out a command through `turn`, and adds the hook's own changes. Returns the effects for the owner to
@@ -28,10 +29,10 @@ pub trait TurnHook: Send + Sync {
     fn copy_state(&self, state: &HookState) -> HookState;
 }
 
-/// The changes of a hook's own rows in one turn. Only the hook can read them.
+/// The changes to a hook's own rows in one turn. They are opaque to everything but that hook.
 #[derive(Debug)]
 pub struct HookEffects {
-    /// Upper bound of the bytes that the changes add to an entry.
+    /// Upper bound on the bytes that the changes add to a log entry.
     pub bytes: usize,
     /// The changes.
     pub changes: Box<dyn Any + Send>,

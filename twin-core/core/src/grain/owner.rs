@@ -58,7 +58,7 @@ pub struct CommitTicket(pub u64);
 
 /// The cell that owns a grain, as the grain sees it.
 pub trait OwningCell: Send + Sync + 'static {
-    /// The permit that commands hold from their admission to their answers.
+    /// The admission permit, which a command holds from its admission until it is answered.
     type Admission: Clone + Send + 'static;
 
     /// The version floor for this id: if the twin is created now, all its versions and counters start above this value.
@@ -128,7 +128,7 @@ pub trait OwningCell: Send + Sync + 'static {
     /// this owner.
     fn is_applied(&self, ticket: CommitTicket) -> bool;
 
-    /// Confirms that this owner still owned its twins at some time after the call. With `rests_on_in_flight`, also
-    /// waits until everything passed to [`OwningCell::commit`] earlier is applied.
+    /// Confirms that this owner still owned its twins at some time after this call began. If `rests_on_in_flight` is
+    /// true, also waits until all changes passed to [`OwningCell::commit`] earlier are applied.
     fn confirm(&self, rests_on_in_flight: bool, done: CommitCompletion<Self::Admission>);
 }

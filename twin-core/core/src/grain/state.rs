@@ -157,7 +157,7 @@ fn check_not_reserved(
     }
 }
 
-/// The reservation to commit if the command deletes the twin.
+/// The reservation of the twin's id to commit if the command deletes the twin.
 fn reservation_after(
     owner: &impl OwningCell,
     twin: &Twin,
@@ -235,7 +235,8 @@ impl GrainState {
         let _current = span.map(Span::enter);
         let result = self.run(owner, command, now);
         if let Some(span) = span {
-            // Set the span's attributes now, since a twin that this turn has created had no site before.
+            // Set the span's attributes after the command has run, since a twin that this turn creates has no site
+            // until then.
             self.describe(span);
             delivery::written(span, result.change.as_ref().map_or(&[], |change| &change.events));
         }

@@ -80,8 +80,8 @@ impl History {
         Bytes::copy_from_slice(&encode(&self))
     }
 
-    /// Raises a row's incarnation into a later lineage. The entries' versions are not raised, so they stay as clients
-    /// saw them.
+    /// Raises the incarnation number in an encoded row for a later lineage. The entries keep the version numbers that
+    /// clients saw.
     pub fn raised(row: &[u8], raise: CounterRaise) -> Result<Bytes, HistoryError> {
         let history: Self = decode(row)?;
         Ok(encode(&Self { incarnation: Incarnation::new(raise.number(history.incarnation.get())), ..history }))

@@ -6,7 +6,8 @@ use crate::rows::encode;
 use crate::value::{Members, Value};
 
 impl HistoryEntry {
-    /// Keeps the values of each section's smallest top-level properties, and only the names of the rest.
+    /// Shortens the entry. In each section, keeps the values of the smallest top-level properties, and only the names
+    /// of the other properties.
     pub(super) fn shorten(&mut self) {
         self.tags.iter_mut().chain(&mut self.desired).for_each(SectionDiff::shorten);
     }

@@ -165,9 +165,9 @@ pub fn is_rounded(literal: &str) -> bool {
     !forms.into_iter().any(says)
 }
 
-/// Finds the first number literal that a document cannot hold, with its pointer. If the text is malformed, only the
-/// part before `malformed_at` is scanned. A literal that ends at that offset is ignored, since it is really the start
-/// of an unquoted string.
+/// Finds the first number literal that is not allowed in a twin document, and its JSON pointer. If the text is
+/// malformed, only the part before `malformed_at` is scanned. A literal that ends at that offset is ignored, since it
+/// is really the start of an unquoted string.
 pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Option<BadNumber> {
     let bytes = &text.as_bytes()[..malformed_at.unwrap_or(text.len())];
     let mut levels: Vec<NestingLevel<'_>> = Vec::new();

@@ -11,7 +11,7 @@ use crate::limits::NESTING_MAX;
 pub struct JsonText(Box<str>);
 
 impl JsonText {
-    /// Parses a text; `what` names it in errors. Any number and duplicate members are accepted.
+    /// Parses a JSON text; `what` names it in errors. Accepts duplicate members, and numbers of any size.
     ///
     /// # Errors
     /// The text is not JSON, or nests deeper than [`NESTING_MAX`].

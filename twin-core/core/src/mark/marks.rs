@@ -13,7 +13,8 @@ crate::record! {
     pub struct HighWaterMarks {
         /// The marks, in no order.
         others: Vec<HighWaterMark>,
-        /// A mark has been evicted in this incarnation, so a gateway without a mark may have had one before.
+        /// Whether a mark has been evicted in this incarnation. If so, a gateway without a mark may have had a mark
+        /// earlier.
         evicted: bool = false,
     }
 }
@@ -38,8 +39,8 @@ impl HighWaterMarks {
         Some(self.others.swap_remove(at))
     }
 
-    /// Stores a mark. Beyond the limit, evicts the mark with the oldest attachment, starting with those that never
-    /// attached. An evicted gateway has to attach a new stay.
+    /// Stores a mark. If that exceeds the limit, evicts the mark with the lowest attachment number; marks of gateways
+    /// that never attached are evicted first. A gateway whose mark was evicted has to attach with a new `Stay`.
     pub(crate) fn put(&mut self, mark: HighWaterMark) {
         self.others.push(mark);
         // The current mark, in the hot row, also counts towards the limit.

@@ -16,12 +16,12 @@ use crate::section::PackedReported;
 /// a newer release appends are skipped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotRow {
-    /// The number of the latest attachment. Before an incarnation's first attachment, the base above which attachment
-    /// numbers start.
+    /// The number of the latest attachment. Until the incarnation is first attached, this is the base above which
+    /// attachment numbers start.
     pub attachment: AttachmentNo,
-    /// The gateway of the latest attachment has not detached the device.
+    /// True until the gateway that attached last detaches the device.
     pub attached: bool,
-    /// The mark of the latest attachment's gateway.
+    /// The high-water mark of the gateway that attached last.
     pub mark: Option<HighWaterMark>,
     /// The `reported` section, packed.
     pub reported: PackedReported,

@@ -170,8 +170,8 @@ impl<S: PropertyMetadata> Section<S> {
         }
 
         if ops.len() > OPS_MAX {
-            // The diff exceeds the limit of operations, so report it as one replacement. The removals precede it, for
-            // receivers that merge the replacement into their copy.
+            // The diff has more operations than the limit allows, so emit one `Replace` instead. The `Remove`
+            // operations precede it, for receivers that merge the replacement into their copy.
             let value = self.get(&path).unwrap_or_else(Value::empty_object);
             effective.extend(ops.into_iter().filter(|op| matches!(op, Op::Remove { .. })));
             effective.push(Op::Replace { path, value });
@@ -208,7 +208,7 @@ fn sets_leaf(op: &Op) -> bool {
     matches!(op, Op::Set { value, .. } if !matches!(value, Value::Object(_)))
 }
 
-/// A version under construction: its stamp, and the section's running size and node count.
+/// A version under construction: its number and time, and the section's running size and node count.
 struct VersionBuilder {
     version: Version,
     now: WallTime,
@@ -280,7 +280,7 @@ fn member_overhead(key: &str, neighbours: usize) -> usize {
     quoted_len(key) + 1 + usize::from(neighbours > 0)
 }
 
-/// Appends the operations that make `object` equal `members` to `ops`. Nulls count as absent.
+/// Computes the operations that turn `object` into `members`, and appends them to `ops`. Nulls count as absent.
 fn difference<S: PropertyMetadata>(object: &SectionTreeObject<S>, members: Members, path: &Path, ops: &mut Vec<Op>) {
     for key in object.members.keys() {
         if matches!(members.get(key), None | Some(Value::Null)) {

@@ -1,5 +1,5 @@
-//! The stored form of a section: `[version, updated, root]`, where an object is a map whose key `$` (which no property
-//! may have) holds its stamp, and a leaf is the array `[stamp, value]`.
+//! The stored form of a section: `[version, updated, root]`. Each tree node carries a stamp, its `PropertyMetadata`. An
+//! object is a map that holds its stamp under the reserved key `$`, and a leaf is the array `[stamp, value]`.
 
 use std::collections::BTreeMap;
 use std::fmt;

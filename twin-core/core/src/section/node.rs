@@ -56,7 +56,7 @@ impl<S: PropertyMetadata> SectionTreeObject<S> {
         self.stamp
     }
 
-    /// The version since which this path has continuously held an object, if the section records that version.
+    /// The version in which this path last became an object, if the section's metadata records it.
     pub fn born(&self) -> S::Birth {
         self.born
     }

@@ -16,7 +16,8 @@ use crate::recovery::CounterRaise;
 use crate::report::{EffectiveOps, PackedReport};
 
 /// Maximum ratio of a value's length as compact JSON to its length as MessagePack: a control character takes one byte
-/// in MessagePack and six in JSON. A section is certainly within its size limit if its stored size times this ratio is.
+/// in MessagePack and six in JSON. Multiplying a section's stored size by this ratio gives an upper bound on its JSON
+/// size.
 const JSON_BYTES_PER_BYTE_MAX: usize = 6;
 
 /// Bytes reserved before a freshly merged root. The hot row's header is written there, so that the row is built without
@@ -32,7 +33,7 @@ const SECTION_HEAD_BYTES_MAX: usize = 1 + 9 + 9;
 pub struct PackedReported {
     version: Version,
     updated: WallTime,
-    /// The root object as [`super::encode`] writes it, its stamps relative to `updated`.
+    /// The root object as [`super::encode`] writes it. Its timestamps are relative to `updated`.
     root: PackedRoot,
 }
 
@@ -145,7 +146,7 @@ impl PackedReported {
         self.updated
     }
 
-    /// Raises the version for a new lineage. The nodes of `reported` have no versions of their own.
+    /// Raises the section's version for a new lineage. The properties of `reported` have no versions of their own.
     pub(crate) fn raise(&mut self, by: CounterRaise) {
         self.version = Version::new(by.number(self.version.get()));
     }

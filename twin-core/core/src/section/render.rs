@@ -12,8 +12,8 @@ pub const VERSION_KEY: &str = "$version";
 pub const METADATA_KEY: &str = "$metadata";
 
 impl<S: PropertyMetadata> Section<S> {
-    /// Returns the section with `$version` and, if it has any, `$metadata`: `$lastUpdated` at every level, and
-    /// `$lastUpdatedVersion` in `desired`.
+    /// Returns the section as JSON, with `$version` and, except for `tags`, `$metadata`. The metadata has
+    /// `$lastUpdated` at every level, and in `desired` also `$lastUpdatedVersion`.
     pub fn to_json(&self) -> Value {
         let mut members: Members = self.root.members.iter().map(|(key, node)| (key.clone(), node.to_value())).collect();
         members.insert(VERSION_KEY.into(), number(self.version.get()));

@@ -39,11 +39,11 @@ impl SectionKind {
 /// The metadata (the stamp) that a section keeps for each node. Each section has its own type and stores only what it
 /// needs: `reported` has no versions, and `tags` no metadata at all.
 pub trait PropertyMetadata: Copy + Debug + PartialEq + Send + Sync + 'static {
-    /// The section that carries this stamp.
+    /// The section that uses this metadata type.
     const KIND: SectionKind;
     /// The metadata that records when an object was created.
     type Birth: Copy + Debug + PartialEq + Send + Sync + 'static;
-    /// The stamp of a change.
+    /// Creates the stamp for a change made in `version` at time `now`.
     fn new(version: Version, now: WallTime) -> Self;
     /// The creation metadata of an object that is created in this version.
     fn birth(version: Version) -> Self::Birth;

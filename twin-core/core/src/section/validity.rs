@@ -7,8 +7,8 @@ use super::encode::STAMP_KEY;
 use crate::limits::DEPTH_MAX;
 use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 
-/// Is `[version, updated, root]` certain to decode as a section of this kind? `false` is inconclusive: only decoding
-/// the tree can tell.
+/// Returns true if `stored`, an encoded `[version, updated, root]`, is certain to decode as a section of this kind.
+/// `false` is inconclusive: the caller must decode the tree to find out.
 pub(crate) fn is_certainly_valid(stored: &[u8], kind: SectionKind) -> bool {
     let mut reader = MsgpackReader::new(stored);
     let head = reader.array().and_then(|parts| reader.unsigned().and(reader.integer()).map(|_| parts));
@@ -48,7 +48,7 @@ fn object(
     if has_stamp { Ok(()) } else { Err(ValidityUnknown) }
 }
 
-/// Checks a node's metadata. In `desired`, that is an array of `integers` integers.
+/// Checks a tree node's metadata. In `desired`, the metadata is an array of integers, whose length must be `integers`.
 fn stamp(reader: &mut MsgpackReader<'_>, kind: SectionKind, integers: usize) -> Result<(), ValidityUnknown> {
     match kind {
         SectionKind::Tags if matches!(reader.next_item()?, MsgpackToken::Null) => Ok(()),

@@ -17,7 +17,8 @@ impl<K> PendingSpans<K> {
         Self(Mutex::new(VecDeque::new()))
     }
 
-    /// Adds a span, if it is enabled. In a full table, the oldest span ends with the error `abandoned`.
+    /// Adds a span, if it is enabled. If the table is full, evicts the oldest span and ends it with the error
+    /// `abandoned`.
     pub fn insert(&self, span: Span, key: impl FnOnce() -> K) {
         if !span.is_enabled() {
             return;

@@ -162,7 +162,7 @@ impl Span {
         self.set_value(key, || AttributeValue::Number(value.try_into().unwrap_or(i64::MAX)));
     }
 
-    /// Sets the gateway and its site.
+    /// Sets the attributes for the gateway and its site.
     pub fn set_gateway(&self, gateway: &GatewayId) {
         self.set(GATEWAY, gateway);
         self.set(SITE, &gateway.site);

@@ -8,14 +8,14 @@ pub(super) static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
 /// Samples, times and exports spans.
 pub trait Tracer: Send + Sync {
-    /// Whether a further request may be traced. Requests that are already traced get their spans regardless.
+    /// Whether a new request may be traced. Does not affect the spans of requests that are already being traced.
     fn has_capacity(&self) -> bool;
 
     /// Starts a span now; `None` if it is not sampled.
     fn start(&self, kind: SpanKind, parent: Option<TraceContext>) -> Option<(TraceContext, SpanExport)>;
 }
 
-/// Ends a span now, and queues it for export. Never blocks.
+/// A callback that ends a span and queues it for export. Never blocks.
 pub type SpanExport = Box<dyn FnOnce(&SpanData) + Send>;
 
 /// Sets the process's tracer. Only the first call has an effect.

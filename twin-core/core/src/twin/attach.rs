@@ -65,9 +65,9 @@ impl Twin {
         }
 
         let mut existing = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
-        // If the latest restore lets devices keep their newer values (holds them), assume that the twin was missing
-        // from the backup, and hold this device too. The exception is a gateway whose version of `desired` is in this
-        // lineage and at most the floor: that version belongs to a twin that was deleted after the restore.
+        // The twin may have been missing from a restored backup. So if the latest restore holds devices (lets them keep
+        // their newer values), hold this device too. Do not hold it if the gateway's version of `desired` is in this
+        // lineage and at most the floor: such a version belongs to a twin that was deleted after the restore.
         let floor = context.floor.get();
         if attaching.knows.may_be_held
             && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
@@ -177,7 +177,8 @@ impl ExistingTwin {
     /// The age in milliseconds of the device's latest reading, to be sent to the gateway that has just attached. `None`
     /// if there is no reading, or if the clock has been set back.
     fn reading_age_ms(&self, heard_at: WallTime, now: WallTime) -> Option<u64> {
-        // Events need no attachment, so `heard_at` may come from an event of the gateway that takes over.
+        // A gateway can send events without attaching, so `heard_at` may be the time of an event from the gateway that
+        // is taking over.
         let has_sent_events = self.hot.mark.as_ref()?.event_boot.get() > 0;
         let read_at = if has_sent_events { heard_at.min(self.reported_at()) } else { heard_at };
         u64::try_from(now.get().checked_sub(read_at.get())?).ok().filter(|_| read_at.get() > 0)
@@ -257,8 +258,8 @@ impl ExistingTwin {
         }
     }
 
-    /// Creates a mark for a gateway that has none. If the twin may have lost an earlier mark of this gateway, events
-    /// continue from whatever number the gateway sends. Otherwise they start at 1.
+    /// Creates a mark for a gateway that has none. If the twin may have lost an earlier mark of this gateway, the next
+    /// event may have any sequence number. Otherwise event sequence numbers start at 1.
     pub(super) fn new_mark(&self, sender: &MessageSender) -> HighWaterMark {
         let events = if self.may_have_lost_marks() { None } else { Some(Seq::default()) };
         HighWaterMark::new(sender.gateway.clone(), sender.outbox, events)

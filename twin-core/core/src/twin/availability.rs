@@ -32,8 +32,8 @@ impl Twin {
         self.existing.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
     }
 
-    /// The id of the outbox that made the latest attachment. If it changes, the gateway no longer knows which values it
-    /// has sent.
+    /// The id of the gateway outbox from which the latest attach came. A change of this id means that the gateway no
+    /// longer knows which values it has sent.
     pub fn outbox(&self) -> Option<OutboxId> {
         Some(self.existing.as_deref()?.hot.mark.as_ref()?.outbox)
     }
@@ -104,10 +104,10 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Availability { availability }))
     }
 
-    /// Marks the expired values as inherited, so that they stay listed as unknown until they are reported again. Call
-    /// this before resetting the availability if the next gateway will not know that they expired. Otherwise an expired
-    /// value would be neither reported nor listed as unknown, and the rules that read it would silently stop covering
-    /// the twin.
+    /// Marks the expired values as inherited (carried over from an earlier attachment), so that they stay listed as
+    /// unknown until they are reported again. Call this before resetting the availability if the next gateway will not
+    /// know that they expired. Otherwise an expired value would be neither reported nor listed as unknown, and the
+    /// rules that read it would silently stop covering the twin.
     pub(super) fn inherit_expired_values(&mut self) {
         let unknown = self.head.availability.iter_mut().flat_map(|stored| &mut stored.declared.unknown);
         unknown.filter(|value| value.is_expired).for_each(|value| INHERITED.clone_into(&mut value.reason));
@@ -126,9 +126,9 @@ impl ExistingTwin {
         stored.since = now;
     }
 
-    /// Discards the declared availability when its attachment ends, except for inherited unknown values. With
-    /// `keeps_faults`, an offline state and all unknown values remain until the next declaration, or the next evidence
-    /// that the device is alive.
+    /// Discards the declared availability when its attachment ends, except for the unknown values that are marked as
+    /// inherited. If `keeps_faults` is set, an offline state and all unknown values remain until the next declaration,
+    /// or the next evidence that the device is alive.
     pub(super) fn reset_availability(&mut self, keeps_faults: bool, changed: &mut ChangedRows) {
         let Some(mut stored) = self.head.availability.take() else { return };
         changed.insert(RowKind::Head);
@@ -193,8 +193,8 @@ impl ExistingTwin {
         }
     }
 
-    /// May this operation of a retained report be applied? Only if it removes nothing, overwrites no reported value,
-    /// and touches no property that is listed as unknown.
+    /// Returns true if this operation of a retained report may be applied: it must not remove anything, overwrite a
+    /// reported value, or touch a property that is listed as unknown.
     pub(super) fn accepts_retained(&self, op: &Op) -> bool {
         let path = op.path();
         let scalar =

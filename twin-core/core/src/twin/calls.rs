@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use crate::rows::{RowKind, UnansweredCall};
 use crate::rules::check_name;
 
-/// The retry delay when a twin is at its limit of open calls.
+/// The retry delay suggested to a caller when the twin has reached its limit of open calls.
 const CALLS_RETRY_AFTER_MS: u64 = 1000;
 
 impl ExistingTwin {

@@ -91,7 +91,7 @@ impl<'a> HookedTurn<'a> {
         self.twin
     }
 
-    /// The node's wall clock.
+    /// The current time, by the node's wall clock.
     pub fn now(&self) -> WallTime {
         self.context.now
     }
@@ -140,7 +140,7 @@ impl<'a> HookedTurn<'a> {
         self.step = turn.step;
     }
 
-    /// Sets the turn's answer. A refusal is only valid before any change.
+    /// Sets the turn's answer. The answer may be a refusal only if the turn has not changed anything yet.
     pub fn answer(&mut self, answer: Result<CommandAnswer, Refusal>) {
         self.step.answer = answer;
     }
@@ -163,10 +163,10 @@ impl<'a> HookedTurn<'a> {
         Ok(())
     }
 
-    /// Merges a patch into `desired`, with a history entry of its own.
+    /// Merges a patch into `desired`, and records it in a separate history entry.
     ///
     /// # Errors
-    /// The patch breaks a document rule, or `check` refuses it. Nothing has changed then.
+    /// The patch breaks a document rule, or `check` refuses it. On error, nothing is changed.
     pub fn patch_desired(
         &mut self,
         patch: Value,
@@ -200,8 +200,8 @@ impl<'a> HookedTurn<'a> {
         patched
     }
 
-    /// Merges patches into `tags` and `desired` of a twin that a device has just created, with a history entry of their
-    /// own.
+    /// Merges patches into `tags` and `desired` of a twin that a device has just created, and records them in a
+    /// separate history entry.
     ///
     /// # Errors
     /// As for [`Self::patch_desired`].
@@ -238,7 +238,7 @@ impl<'a> HookedTurn<'a> {
     /// Applies a report that the hook has derived from a device's message.
     ///
     /// # Errors
-    /// The report breaks a document rule, or the twin does not exist. Nothing has changed then.
+    /// The report breaks a document rule, or the twin does not exist. On error, nothing is changed.
     pub fn report(&mut self, report: &PackedReport) -> Result<(), Refusal> {
         let effect = self.twin.existing_mut()?.report(report, self.context);
         self.add(self.twin.step_of(effect, self.context))

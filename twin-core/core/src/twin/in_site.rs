@@ -40,7 +40,8 @@ impl Twin {
         if sets_job { Err(refuse_job()) } else { Ok(()) }
     }
 
-    /// The registration that [reserves](crate::reservation) this twin's id for its site; `None`: there is no twin.
+    /// Returns the registration that [reserves](crate::reservation) this twin's id for its site, or `None` if the twin
+    /// does not exist.
     pub(crate) fn reservation(&self, credentials: DeviceCredentials) -> Option<CredentialRegistration> {
         let head = &self.existing.as_deref()?.head;
         Some(CredentialRegistration {

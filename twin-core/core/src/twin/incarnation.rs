@@ -91,8 +91,8 @@ impl ExistingTwin {
         .fold(0, u64::max)
     }
 
-    /// The time at which `reported` last changed; zero if it never has. (The section's own time would then be that of
-    /// the twin's creation.)
+    /// The time at which `reported` last changed, or zero if it never has. This differs from the section's own
+    /// timestamp, which starts at the twin's creation time.
     pub(super) fn reported_at(&self) -> WallTime {
         let is_reported = self.hot.reported.version().get() > self.head.incarnation.get();
         if is_reported { self.hot.reported.updated() } else { WallTime::default() }

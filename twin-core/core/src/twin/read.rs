@@ -64,7 +64,7 @@ impl Twin {
     pub fn view(&self, audience: &ViewAudience) -> Result<TwinView, Refusal> {
         let existing = self.existing()?;
         let office = match audience {
-            // A gateway does not learn whether twins of other sites exist.
+            // A gateway must not learn whether a twin exists in another site.
             ViewAudience::Site(site) if *site != existing.head.site => {
                 return Err(Refusal::NotFound { twin: self.id.to_string() });
             }
@@ -90,27 +90,27 @@ impl Twin {
         Ok(CommandAnswer::View { view: self.view(audience)?, last_activity })
     }
 
-    /// The latest alarms; `None`: there is no such twin.
+    /// The twin's latest alarms, or `None` if the twin does not exist.
     pub fn alarms(&self) -> Option<&Alarms> {
         Some(&self.existing.as_deref()?.alarms)
     }
 
-    /// The tags; `None`: there is no such twin.
+    /// The twin's tags, or `None` if the twin does not exist.
     pub fn tags(&self) -> Option<&Tags> {
         Some(&self.existing.as_deref()?.head.tags)
     }
 
-    /// The desired properties; `None`: there is no such twin.
+    /// The desired properties, or `None` if the twin does not exist.
     pub fn desired(&self) -> Option<&Section<Versioned>> {
         Some(self.existing.as_deref()?.desired.section())
     }
 
-    /// A copy of the reported properties; `None`: there is no such twin.
+    /// A copy of the reported properties, or `None` if the twin does not exist.
     pub fn reported(&self) -> Option<Reported> {
         Some(self.existing.as_deref()?.hot.reported.to_section())
     }
 
-    /// The incarnation; `None`: there is no such twin.
+    /// The twin's incarnation, or `None` if the twin does not exist.
     pub fn incarnation(&self) -> Option<Incarnation> {
         Some(self.existing.as_deref()?.head.incarnation)
     }
@@ -146,8 +146,8 @@ impl Twin {
         })
     }
 
-    /// The open method calls. Right after the twin is loaded they are stale: they were sent before a crash or a move,
-    /// and no caller waits for them, so they are closed and not resent.
+    /// The open method calls. Calls that are open right after the twin is loaded are stale: they were sent before a
+    /// crash or a move, and no caller waits for them, so they are closed and not resent.
     pub fn stale_calls(&self) -> &[UnansweredCall] {
         self.existing.as_deref().map_or(&[], |existing| &existing.head.open_calls)
     }

@@ -9,7 +9,8 @@ use crate::mark::StayRelation;
 use crate::numbers::{AttachmentNo, Version};
 use crate::rows::{HeadRow, HotRow, RowKind, decode};
 
-/// A gateway's repeated attach for a `Stay` that was attached in an earlier session and has no queued reports.
+/// A gateway's request to reattach a device, for a `Stay` that attached in an earlier session and has no queued
+/// reports.
 #[derive(Clone, Debug)]
 pub struct RepeatedAttach {
     /// The device.

@@ -94,7 +94,7 @@ impl ExistingTwin {
         };
 
         let desired = desired.map(|change| shadow_change(self.desired.section(), change));
-        // This is the last step that can be refused, so `reported` is stored only after it.
+        // Store `reported` only after this call, which is the last that can refuse the command.
         let mut effect = self.steer(None, desired, context, None)?;
         let is_desired_written = self.state_version() != before;
 
@@ -131,7 +131,7 @@ impl ExistingTwin {
         written
     }
 
-    /// Gives each shadow its own version from now on.
+    /// Switches the twin's AWS shadows from one shared version to a separate version per shadow.
     pub(super) fn begin_shadow_versions(&mut self) -> CommandEffect {
         if self.head.shadow_versions.is_some() {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);
@@ -161,8 +161,8 @@ impl ExistingTwin {
     fn follow_job(&mut self, reported: &Reported, effect: &mut CommandEffect) {
         let Some(job) = JobExecution::read(self.desired.section(), reported) else { return };
         let version = job.written;
-        // Do not raise `delivered` if a gateway or an Azure device resumes from that version, since the receiver would
-        // then miss changes that it has not received.
+        // Do not raise `delivered` if a gateway or an Azure device uses it as its resume point, since that gateway or
+        // device would then skip changes that it never received.
         let is_resumed_from =
             self.head.listens != 0 || self.gateway().is_some_and(|gateway| gateway.name.as_str() != MQTT_GATEWAY);
         if job.status != JobStatus::Queued && !is_resumed_from && self.head.delivered < version {

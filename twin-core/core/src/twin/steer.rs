@@ -50,7 +50,8 @@ impl Twin {
         }
     }
 
-    /// Carries out a put, and also returns whether the twin was created. The caller fills in the answer.
+    /// Carries out a put: creates the twin, or replaces its given sections. Returns the effect, and whether the twin
+    /// was created. The caller fills in the answer.
     pub(super) fn put(
         &mut self,
         site: Option<SiteId>,
@@ -202,7 +203,7 @@ impl ExistingTwin {
             let ops = self.desired.section().ops_of(change)?;
             desired_paths = write.paths(&ops);
             let old = self.desired.section().clone();
-            // This is the last step that can be refused, so the new tags are stored only after it.
+            // Store the new tags only after writing `desired`, which is the last operation that can be refused.
             let applied = if self.desired.may_be_held() {
                 effect.changed.insert(RowKind::Desired);
                 self.desired.apply_held(ops, is_again, now)
@@ -212,7 +213,8 @@ impl ExistingTwin {
                 self.desired.apply(ops, now)
             };
             if let Some(ops) = applied? {
-                // A replacement also removes properties that it does not name.
+                // Add the paths of the effective operations, since a replacement also removes properties that it does
+                // not name.
                 desired_paths.extend(write.paths(&ops));
                 let section = self.desired.section();
                 let rejections = self.head.rejections.len();

@@ -25,8 +25,8 @@ impl Twin {
         Self::decode(id, &rows, false)
     }
 
-    /// Loads rows that [`Self::load`] has accepted before, or that a twin has encoded. The sections stay packed and
-    /// unchecked, so their first use panics if they are corrupt.
+    /// Loads a twin from rows that [`Self::load`] has accepted before, or that a twin has encoded. The sections stay
+    /// packed and are not validated, so their first use panics if they are corrupt.
     pub fn reload(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
         Self::decode(id, &rows, true)
     }

@@ -1,5 +1,6 @@
-//! Computes convergence directly on the encoded `desired` and `reported`. Both are sorted by key, so one parallel walk
-//! gives the same result as [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) gives on the decoded sections.
+//! Computes convergence directly on the encoded `desired` and `reported`. Both are sorted by key, so a single pass over
+//! both in lockstep suffices. The result equals that of [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) on
+//! the decoded sections.
 
 use super::plain::value;
 use super::stored::{EnteredNode, StoredSection, key, skip};

@@ -135,7 +135,8 @@ impl<'a> StoredTwin<'a> {
         Ok(self.head_from(15)?.map(|mut reader| reader.raw()).transpose()?.unwrap_or(&[0xc0]))
     }
 
-    /// The device's model id, and the reason why the back office enabled or disabled it. Each is empty if not set.
+    /// The device's model id, and the back office's reason for enabling or disabling the device. Each is empty if not
+    /// set.
     pub fn notes(&self) -> Result<(&'a str, &'a str), ViewError> {
         let Some(mut reader) = self.head_from(12)? else { return Ok(("", "")) };
         Ok((text(reader.text()?)?, text(reader.text()?)?))

@@ -1,7 +1,7 @@
 //! Streams a view as JSON, without building values.
 //!
 //! **Invariant:** the output is byte for byte what serde_json writes for the document's values. ETags are hashes of
-//! this text, and must not depend on which path produced it.
+//! this text, so they must not depend on which of the two serializers produced it.
 
 use super::converge::{self, PropertyConvergence};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, key, skip, text};
@@ -198,7 +198,8 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
         Ok(())
     }
 
-    /// Writes a stamp's members into an object that already has `behind` members. Returns the number written.
+    /// Writes a stamp's members into a JSON object. `behind` is the number of members that the object already has.
+    /// Returns the number of members written.
     fn stamp(&mut self, changed: LastChange, behind: usize) -> usize {
         let mut members = 0;
         if let Some(at) = changed.at {

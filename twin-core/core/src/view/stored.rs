@@ -37,9 +37,10 @@ pub(super) struct LastChange {
 /// A node whose header and stamp have been read. The reader is positioned at its contents.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EnteredNode {
-    /// A leaf. Its value comes next, followed by `behind` fields that a newer release has appended.
+    /// A leaf. Its value comes next. `behind` is the number of extra fields that a newer release has appended after the
+    /// value.
     Leaf { changed: LastChange, behind: usize },
-    /// An object, whose `members` pairs of key and node come next.
+    /// An object. Its members come next, as pairs of key and node; `members` is their count.
     Object { changed: LastChange, members: usize },
 }
 
@@ -95,7 +96,7 @@ impl<'a> StoredSection<'a> {
         Ok(Some(reader))
     }
 
-    /// Reads a stamp. In `desired` it is an array of `parts` elements: 2 for a leaf, 3 for an object.
+    /// Reads a stamp. In `desired`, the stamp is an array, and `parts` is its length: 2 for a leaf, 3 for an object.
     fn stamp(&self, reader: &mut MsgpackReader<'a>, parts: usize) -> Result<LastChange, ViewError> {
         Ok(match self.kind {
             StoredSectionKind::Tags => {

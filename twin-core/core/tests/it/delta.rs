@@ -30,8 +30,8 @@ proptest! {
                 apply_ops(&mut at_gateway, delta.ops);
                 prop_assert_eq!(&at_gateway, &desired.section().to_value(), "from {}", version);
             }
-            // A reader with an invalid version gets a snapshot, which repairs its copy of `desired` whatever that copy
-            // holds.
+            // A reader with an invalid version gets a snapshot, which repairs even a completely wrong copy of
+            // `desired`.
             let mut wrong = Value::from("wrong");
             let delta = desired.delta(desired.section().version().next());
             prop_assert!(delta.snapshot);

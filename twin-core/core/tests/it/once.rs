@@ -1,4 +1,5 @@
-//! Tests of changes with an idempotency key: each rule by itself, and random command sequences against a naive model.
+//! Tests of changes with an idempotency key: a scenario for each rule, and random command sequences checked against a
+//! naive model.
 
 use std::time::Duration;
 

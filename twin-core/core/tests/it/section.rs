@@ -130,7 +130,8 @@ fn a_section_may_be_exactly_as_large_as_its_limit_and_no_larger() {
     // The tags have the form {"a":"<4096 bytes>","b":"<the remaining bytes>"}.
     let first = "x".repeat(4096);
     tags.apply(vec![set("a", first.as_str())], WallTime::new(0)).unwrap();
-    // Use Azure IoT Hub's count, which is smaller since it omits JSON's quotes, colons and braces.
+    // Measure the size as Azure IoT Hub does. That gives a smaller size, since JSON's quotes, colons and braces are not
+    // counted.
     let rest = TAGS_BYTES_MAX - hub_len(&tags.to_value()) - "b".len();
     let was = tags.clone();
     let too_much =

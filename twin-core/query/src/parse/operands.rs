@@ -1,4 +1,4 @@
-//! Parser of the sides of a comparison: fields, constants and arithmetic.
+//! Parses the operands of a comparison: fields, constants and arithmetic expressions.
 
 use twin_core::time_text::parse_time;
 use twin_core::value::Value;

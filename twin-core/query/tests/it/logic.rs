@@ -86,7 +86,7 @@ fn times_compare_as_instants_not_as_text() {
     }
 }
 
-/// A reference model of a condition, which gives its text and its expected truth value for a twin.
+/// A reference model of a condition. Provides the condition's query text, and its expected truth value for a twin.
 #[derive(Clone, Debug)]
 enum Model {
     Compare(&'static str, &'static str, i64),

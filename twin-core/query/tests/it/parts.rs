@@ -8,8 +8,8 @@ use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError,
 
 use crate::fleet::{Twin, answer, json, query};
 
-/// The merged result of cells that each have some of the twins. Partial groups are encoded and decoded, as between
-/// nodes.
+/// Runs the query in each of `cells`, and merges the results. Partial groups are encoded and decoded, as they are when
+/// sent between nodes.
 fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let query = query(text);
     if query.wants() == ResultShape::Groups {

@@ -40,7 +40,7 @@ impl SiteArrival {
         encode(&ArrivalRow { twin: None, site: self.site.clone(), from: self.from, after: self.after.to_string() })
     }
 
-    /// Decodes a row of the stored events; `None` if it is not an arrival.
+    /// Decodes a row from the stored events; `None` if the row is not an arrival marker.
     pub(super) fn read(no: EventNo, row: &[u8]) -> Option<Self> {
         let ArrivalRow { twin: None, site, from, after } = decode("arrival", row).ok()? else { return None };
         Some(Self { no, site, from, after: after.parse().ok()? })

@@ -1,8 +1,8 @@
-//! A ring of the latest committed events, from which a reconnecting observer gets the events that it missed.
+//! A ring buffer of the latest committed events, from which a reconnecting observer gets the events that it missed.
 //!
 //! **Invariant:** the ring returns either all events after an id or a [`StreamResetReason`], never a silent gap. After
-//! a period without observers, in which no events were recorded, the ring skips a number. So an id from before that
-//! period cannot be resumed.
+//! a period without observers, in which no events were recorded, the ring skips a sequence number. So an observer
+//! cannot resume from an event id issued before that period.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -86,13 +86,13 @@ fn count(text: Option<&str>) -> Result<u64, StreamResetReason> {
     text.and_then(|text| text.parse().ok()).ok_or(StreamResetReason::Unknown)
 }
 
-/// The reason why an observer cannot resume, and must reread the state that it follows.
+/// The reason why an observer cannot resume its event stream, and must reread the current state instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamResetReason {
     /// The id is malformed, or was not issued by this node.
     #[error("the event id was not issued by this node")]
     Unknown,
-    /// The id is from another run or leadership of the node.
+    /// The id was issued before the node restarted or the cell's leadership changed.
     #[error("the node has restarted since the event id was issued")]
     Restarted,
     /// The ring no longer has the events after the id.
@@ -132,8 +132,8 @@ pub enum ObserverEvent {
     /// A site has moved in from another cell. Nodes that merge the streams of all cells use this marker; a client that
     /// observes one cell gets a reset instead.
     Arrival(SiteArrival),
-    /// A site has left this cell. A later site with the same id must not be sent the earlier events. Not sent to
-    /// clients.
+    /// A site has left this cell. Observers of a later site with the same id must not receive the events before this
+    /// marker. The marker is not sent to clients.
     Departure {
         /// The site.
         site: SiteId,
@@ -191,7 +191,7 @@ impl EventRing {
         Self { start, kept_up_to, kept: VecDeque::new(), bytes: 0, last: 0, events_max, bytes_max }
     }
 
-    /// Empties the ring as if the node had restarted, so that no earlier event id can be resumed.
+    /// Empties the ring as if the node had restarted, so that no observer can resume from an earlier event id.
     pub(crate) fn restart(&mut self) {
         let start = self.start.wrapping_add(1);
         let kept_up_to = self.kept_up_to;
@@ -210,7 +210,7 @@ impl EventRing {
         self.kept_up_to.no = no;
     }
 
-    /// Starts recording after a gap. Skips a number, so that earlier ids cannot be resumed.
+    /// Starts recording after a gap. Skips a sequence number, so that no observer can resume from an earlier event id.
     pub(crate) fn begin(&mut self) {
         self.forget();
         self.last += 1;
@@ -222,7 +222,7 @@ impl EventRing {
         self.bytes = 0;
     }
 
-    /// Adds an event, and evicts as many of the oldest as needed.
+    /// Adds an event, and evicts the oldest events until the ring is within its limits.
     pub(crate) fn push(&mut self, event: ObserverEvent) -> Arc<EventWithId> {
         self.last += 1;
         if let Some(no) = event.kept_no() {
@@ -366,7 +366,7 @@ mod tests {
                 if act == 0 {
                     let before = ring.newest();
                     ring.begin();
-                    // An id from before the gap cannot be resumed.
+                    // An observer cannot resume from an id issued before the gap.
                     prop_assert_eq!(numbers(ring.after(before)), Err(StreamResetReason::TooOld));
                     prop_assert_eq!(numbers(ring.after(ring.newest())), Ok(Vec::new()));
                     since_break.clear();

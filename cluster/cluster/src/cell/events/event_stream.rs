@@ -1,7 +1,7 @@
 //! An observer's stream of live events.
 //!
-//! **Invariant:** a slow observer keeps no events in memory. Only the bounded [ring](super::event_ring) owns events,
-//! and an observer misses those that the ring evicts before it reads them.
+//! **Invariant:** a slow observer keeps no events in memory. Only the bounded [ring](super::event_ring) owns events, so
+//! an observer misses any event that is evicted before the observer has read it.
 
 use std::sync::{Arc, Weak};
 
@@ -41,7 +41,7 @@ impl EventStream {
     /// Returns the next event without waiting.
     ///
     /// # Errors
-    /// As for [`Self::recv`], or no event is available.
+    /// The same cases as [`Self::recv`], and `Empty` if no event is available.
     pub fn try_recv(&mut self) -> Result<Arc<EventWithId>, TryRecvError> {
         if let Some(next) = self.next.take() {
             return Ok(next);

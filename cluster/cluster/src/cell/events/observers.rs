@@ -57,8 +57,8 @@ pub(crate) trait ConnectedGateways: Send + Sync {
     /// node's leadership.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool;
 
-    /// Whether the gateway `taker` must wait before it takes over a device, because the device's current gateway
-    /// `holder` may still have reports queued from an outage. `since` is the start of this node's leadership.
+    /// Whether the gateway `taker` must delay its takeover of a device, because the device's current gateway, `holder`,
+    /// may still have reports queued from an outage. `since` is the start of this node's leadership.
     fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool;
 }
 
@@ -82,14 +82,15 @@ struct BroadcasterState {
     /// The time of the first event since the last observer left. The [`RESUMABLE_FOR`] timeout is measured from this
     /// time.
     unobserved_since: Option<Duration>,
-    /// The position that [`EventId::BEGINNING`] stands for, if this node led the cell when it was new.
+    /// The event id that [`EventId::BEGINNING`] resolves to. Set only if this node led the cell when the cell was
+    /// created.
     beginning: Option<EventId>,
 }
 
 /// An observer's subscription: the events that it missed, and the live stream.
 #[derive(Debug)]
 pub struct EventSubscription {
-    /// Set if `missed` is incomplete, so that the observer must reread the state that it follows.
+    /// Set if `missed` is incomplete, in which case the observer must reread the current state.
     pub reset: Option<StreamResetReason>,
     /// The number of the last stored event that a resuming observer has received. `None` if the observer's event id has
     /// no cursor, or refers to an event that this cluster does not have.

@@ -100,7 +100,7 @@ impl KeptEventsBookkeeping {
     }
 }
 
-/// The kind that the event is stored as; `None` if it is not stored.
+/// The kind under which the event is stored; `None` if such events are never stored.
 pub(crate) fn kind_of(event: &TwinEvent) -> Option<EventKind> {
     match event.kind {
         TwinEventKind::Event { .. } => Some(EventKind::Event),
@@ -146,8 +146,8 @@ fn read_event(no: EventNo, row: &[u8]) -> Result<(TwinEvent, u64), Refusal> {
     Ok((TwinEvent { twin, site, incarnation, at, kind, no: Some(no) }, site_incarnation))
 }
 
-/// Returns the rows of one kind after `after`, oldest first, and whether there are more. `bounds` limits their count
-/// and bytes.
+/// Returns the stored events of one kind that follow `after`, as rows, oldest first, and whether more rows follow.
+/// `bounds` limits the number of rows and their total size.
 pub(crate) fn scan(
     reader: &GroupReader,
     kind: EventKind,
@@ -182,7 +182,7 @@ pub struct EventReplay {
     replays: EventReplayer,
     after: EventNo,
     wants: EventPredicate,
-    /// Events of earlier incarnations of these sites are withheld.
+    /// The current incarnations of the observer's sites. Events from earlier incarnations are withheld.
     site_incarnations: SiteIncarnations,
     /// Whether the observer may have missed events, because its starting position is unknown.
     lacks_some: bool,
@@ -202,7 +202,7 @@ pub struct ReplayPage {
     /// Whether some events are missing from the replay, before, in or after this page. Set on at most one page of a
     /// replay.
     pub lacks_some: bool,
-    /// Whether more events may follow. If not, the replay has reached everything that was committed when the page was
+    /// Whether more events may follow. If false, the replay has read every event that was committed when the page was
     /// requested.
     pub more: bool,
 }
@@ -294,8 +294,8 @@ fn read_page(
             Ok((event, incarnation)) if site_incarnations.get(&event.site).is_none_or(|own| incarnation >= *own) => {
                 page.events.push(event);
             }
-            // Skip an event of a deleted site, or an unreadable row, which a retry would not fix. The later events are
-            // still wanted.
+            // Skip an event of a deleted site, or an unreadable row, which a retry would not fix. The replay continues,
+            // since the observer still needs the later events.
             _ => page.lacks_some = true,
         }
     }

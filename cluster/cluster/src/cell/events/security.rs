@@ -35,7 +35,7 @@ pub enum SecurityEvent {
     },
     /// Two gateways connected with the same credentials.
     CredentialConflict {
-        /// The gateway whose credentials are used twice.
+        /// The gateway whose credentials both connections presented.
         gateway: GatewayId,
         /// The address of the newer connection.
         peer: String,
@@ -61,7 +61,7 @@ pub enum SecurityEvent {
         gateway: GatewayId,
         /// The number of refused messages in the batch.
         count: u64,
-        /// The reason why the first of them was refused.
+        /// The reason why the first of these messages was refused.
         how: String,
     },
     /// A device's MQTT message was refused.
@@ -81,7 +81,7 @@ pub enum SecurityEvent {
         twin: TwinId,
         /// The author of the edit, as reported by the box.
         by: String,
-        /// The outcome and the values, in human-readable form.
+        /// The edit's outcome and the edited values, in human-readable form.
         how: String,
     },
     /// A change of many twins began or ended.

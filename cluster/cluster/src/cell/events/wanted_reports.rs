@@ -81,7 +81,7 @@ impl WantedReports {
     }
 
     /// Adds a subscription. Returns its guard, and the sequence number after which the ring has recorded every `wanted`
-    /// report. If no existing subscription covers these reports, `begin` supplies that number.
+    /// report. If no existing subscription covers these reports, calls `begin` to get that number.
     pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportSubscriptionGuard, u64) {
         let mut guard = self.subscriptions.write();
         let subscriptions = &mut *guard;

@@ -11,7 +11,8 @@ use super::rows::GatewayRow;
 use crate::rows::encode;
 
 impl CellGateways {
-    /// Replaces the key `placeholder` by `key`. Returns the row if the gateway then has `key`.
+    /// Replaces the gateway's key with `key` if the current key is `placeholder`. Returns the gateway's row if its key
+    /// is now `key`, and `None` otherwise.
     ///
     /// **Invariant:** a late or repeated request cannot bring back a key that was revoked or replaced, since the
     /// placeholder is gone by then.

@@ -28,8 +28,8 @@ use crate::rows::{decode, encode};
 
 /// Maximum number of replaced outboxes that are remembered per gateway.
 const RETIRED_OUTBOXES_MAX: usize = 16;
-/// Number of striped locks for read-modify-write of gateway rows. A reconnect holds its lock for one round trip between
-/// nodes.
+/// Number of striped locks for read-modify-write of gateway rows. A reconnecting gateway holds its row's lock for one
+/// round trip between nodes.
 const LOCKS: usize = 512;
 
 /// The gateways of a cell.
@@ -61,8 +61,8 @@ impl CellGateways {
         WriteGuard::new(self.cell.lead()?, lock)
     }
 
-    /// Locks a gateway's row for a write that depends on rows read under the leadership `lead`. The guard commits
-    /// nothing once that leadership has ended.
+    /// Locks a gateway's row for a write that depends on rows read during the leadership period of `lead`. The guard
+    /// commits nothing once that period has ended.
     pub(crate) async fn lock_under(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
@@ -96,7 +96,7 @@ impl CellGateways {
         row.map(|row| decode("gateway", &row)).transpose().map_err(unreadable)
     }
 
-    /// The row of a gateway that is about to be changed. Refused if the gateway does not exist.
+    /// Reads a gateway's row in order to change it. Returns a refusal if the gateway does not exist.
     pub(super) async fn known(&self, writing: &WriteGuard<'_>, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
         let row = self.get(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
         newest(writing, row).await
@@ -211,7 +211,7 @@ impl CellGateways {
         if removed.peek().is_none() {
             return Err(Refusal::Invalid { message: format!("a site can have at most {SITE_GATEWAYS_MAX} gateways") });
         }
-        // Keep the row of a gateway whose twins are being deleted, since it records that deletion.
+        // Do not evict the row of a gateway whose twins are being deleted, since the row records that pending deletion.
         let Some((name, _)) = removed.find(|(_, row)| !row.loses_twins) else {
             let what =
                 "the site is at its gateway limit until the twins of removed gateways have been deleted".to_owned();
@@ -240,7 +240,7 @@ impl CellGateways {
         let before = row.key();
         row.set_key(key);
         let until = now.plus(overlap);
-        // A certificate that was renewed with the same public key leaves no old key to expire.
+        // If the certificate was renewed with the same public key, there is no old key to expire.
         row.ending = (!overlap.is_zero() && before != key).then(|| ReplacedGatewayKey::new(before, until));
         put(&writing, gateway, &row).await?;
         Ok((secret, row))
@@ -379,8 +379,8 @@ pub(crate) struct CommittedHello<'a> {
     _writing: WriteGuard<'a>,
 }
 
-/// The row of a removed gateway with the same name, the used idempotency keys, and a row change that deletes an evicted
-/// gateway row.
+/// The result of `prepare_add`: the row of any removed gateway with the same name, the updated idempotency keys, and
+/// the deletion of an evicted gateway row, if any.
 type PreparedGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
 
 pub(super) fn not_found(gateway: &GatewayId) -> Refusal {

@@ -56,7 +56,8 @@ type IdempotentCallTable = Arc<Mutex<HashMap<(TwinId, IdempotencyKey), InFlightI
 #[derive(Default)]
 pub(crate) struct MethodCalls {
     waiting: Mutex<HashMap<(TwinId, CallNo), PendingCall>>,
-    /// Calls with an idempotency key, from before they are opened until their outcome is committed.
+    /// In-flight calls with an idempotency key. A call is added before it starts, and removed once its outcome is
+    /// committed.
     keyed: IdempotentCallTable,
 }
 
@@ -95,8 +96,8 @@ impl Drop for IdempotentCallGuard {
 }
 
 impl MethodCalls {
-    /// Registers a call before it is sent. If the gateway's link is lost, the returned channel closes without an
-    /// answer.
+    /// Registers a method call before it is sent to the gateway. If the gateway's link is lost, the returned channel
+    /// closes without an answer.
     pub(crate) fn register(
         &self,
         twin: &TwinId,

@@ -17,7 +17,7 @@ pub(super) struct OutageRecovery {
     /// When the gateway's previous session ended, or zero if that is unknown. `None` if there was no outage: the
     /// gateway has a new outbox, and connected without delay.
     offline_since: Option<Duration>,
-    /// The time and the backlog of the last heartbeat.
+    /// The time of the last heartbeat, and the backlog size that it reported.
     heartbeat: Option<(Duration, u64)>,
     is_draining: bool,
 }
@@ -43,7 +43,7 @@ impl OutageRecovery {
         self.heartbeat = Some((now, backlog));
     }
 
-    /// Whether this session must wait before it takes over a device from `holder`. `since` is the start of this node's
+    /// Whether this session must delay its takeover of a device from `holder`. `since` is the start of this node's
     /// leadership.
     pub(super) fn waits_for(&self, holder: Holder, since: Duration, now: Duration) -> bool {
         // Use the last heartbeat even for a connected holder: the outage may have cut a session that still looks open.

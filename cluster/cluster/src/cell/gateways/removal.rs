@@ -74,7 +74,7 @@ impl CellGateways {
     }
 }
 
-/// Returns the row of a removed gateway: `row` marked as removed, with its credentials cleared.
+/// Returns `row` marked as removed, with its credentials cleared.
 fn without_credentials(row: GatewayRow) -> GatewayRow {
     GatewayRow { removed: true, public_key: [0; 32], by_certificate: false, ending: None, ..row }
 }

@@ -3,8 +3,8 @@
 //! Replaced outboxes and removed gateways are remembered, because a gateway with an old disk would otherwise present
 //! old message numbers as new.
 //!
-//! In a cluster with mixed releases, a node whose release predates display titles drops the title of a gateway or site
-//! whenever it rewrites the row, for example when the gateway restarts.
+//! In a mixed-release cluster, a node that predates display titles drops a gateway's or site's title whenever it
+//! rewrites the row, for example when the gateway restarts.
 
 use twin_core::numbers::{Boot, OutboxId, WallTime};
 use twin_core::record;
@@ -26,20 +26,20 @@ record! {
         pub outbox: Option<OutboxId>,
         /// The boot number in the gateway's last hello.
         pub boot: Boot,
-        /// The nonce of that boot, which stays the same across reconnects.
+        /// The nonce that identifies the gateway's last boot. It stays the same across reconnects.
         pub boot_nonce: [u8; 16],
         /// Replaced outboxes, newest last, so that an old disk is not mistaken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
         /// The previous key, which may have expired.
         pub ending: Option<ReplacedGatewayKey> = None,
-        /// Whether the gateway was removed. The row stays until the site reaches its limit of gateway rows, because a
-        /// new gateway with the same name may present the same outboxes.
+        /// Whether the gateway was removed. The row is kept until the site reaches its limit of gateway rows, because a
+        /// new gateway with the same name may present the removed gateway's outboxes.
         pub removed: bool = false,
         /// Whether `public_key` identifies a certificate instead of a secret's Ed25519 key.
         pub by_certificate: bool = false,
         /// The idempotency keys of requests that created credentials for the gateway.
         pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
-        /// Whether the gateway was removed and the twins that were last served by it are being deleted.
+        /// Whether the gateway was removed and its twins (those that it was the last to serve) are being deleted.
         pub loses_twins: bool = false,
         /// The display title; if empty, the name is shown.
         pub title: String = String::new(),

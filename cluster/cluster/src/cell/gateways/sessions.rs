@@ -37,7 +37,8 @@ pub(crate) struct GatewaySession {
     pub hello: VerifiedHello,
     /// The gateway's last reported LAN status; `None` if it has sent none in this session.
     pub lan_status: Option<LanStatus>,
-    /// Whether the gateway, as its site's uplink holder, failed to answer a request and has sent no heartbeat since.
+    /// Whether the gateway failed to answer when asked if it still holds its site's uplink, and has sent no heartbeat
+    /// since.
     pub is_silent: bool,
     /// Time at which the session was opened.
     pub opened_at: WallTime,
@@ -45,8 +46,8 @@ pub(crate) struct GatewaySession {
     opened: Duration,
     recovery: OutageRecovery,
     downlink: Arc<dyn Downlink>,
-    /// The twins that were deleted while this session served them, since the gateway last fetched this list. `None` if
-    /// the list exceeded [`SESSION_DELETIONS_MAX`].
+    /// Twins that were served by this session and deleted after the gateway last fetched this list. `None` if the list
+    /// exceeded [`SESSION_DELETIONS_MAX`].
     deleted: Mutex<Option<Vec<TwinId>>>,
 }
 
@@ -55,12 +56,12 @@ pub(crate) struct GatewaySession {
 pub(crate) struct LastGatewayState {
     /// When the gateway was last seen.
     pub at: WallTime,
-    /// The end of the gateway's last session, by the node's monotonic clock.
+    /// When the gateway's last session ended, by the node's monotonic clock.
     ended: Duration,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
-    /// Whether the gateway disconnected because it has already seen a newer lineage of the cluster than this node's.
-    /// Cleared by the gateway's next heartbeat.
+    /// Whether the gateway disconnected because this node's cluster lineage is older than a lineage that the gateway
+    /// has already seen. Cleared by the gateway's next heartbeat.
     pub left_as_stale: bool,
 }
 
@@ -124,13 +125,14 @@ impl GatewaySessions {
         table.last_number
     }
 
-    /// The table's generation. When opening a session, read it before confirming the leadership.
+    /// The table's generation. A caller that opens a session must read the generation before it confirms that this node
+    /// is the leader.
     pub(crate) fn generation(&self) -> u64 {
         self.table.read().generation
     }
 
-    /// Adds a session, and closes any older session of the same gateway as replaced. A session that began in an earlier
-    /// generation is ended at once.
+    /// Adds a session, and closes any older session of the same gateway as replaced. If the table's generation has
+    /// changed since the new session's handshake began, the new session is ended immediately.
     ///
     /// `follows_outage` is set if the gateway's outbox has had a session before, or the gateway has been trying to
     /// connect for a while.
@@ -246,8 +248,8 @@ impl GatewaySessions {
         current
     }
 
-    /// If the gateway has a session with an outbox other than `outbox`, describes its origin: the address, and any
-    /// proxy gateway.
+    /// Describes the origin of the gateway's open session: the address, and any proxy gateway. Returns `None` unless
+    /// that session uses an outbox other than `outbox`.
     pub(crate) fn other_outbox(&self, gateway: &GatewayId, outbox: OutboxId) -> Option<String> {
         let table = self.table.read();
         table.open.get(gateway).filter(|session| session.hello.outbox != outbox).map(|session| {
@@ -325,8 +327,8 @@ impl GatewaySessions {
         }
     }
 
-    /// Records that a gateway disconnected because it has already seen a newer lineage of the cluster than this node's.
-    /// Returns `true` if the flag was newly set.
+    /// Records that a gateway disconnected because this node's cluster lineage is older than a lineage that the gateway
+    /// has already seen. Returns `true` if the flag was newly set.
     pub(crate) fn left_as_stale(&self, gateway: &GatewayId) -> bool {
         let mut table = self.table.write();
         // A removed gateway has no entry in `heard`, and none is created for it here.

@@ -1,5 +1,5 @@
-//! The in-memory state of sites' shared uplinks: claims in progress, pending requests to holders, and how often holders
-//! changed.
+//! The in-memory state of sites' shared uplinks: gateways' pending claims to an uplink, unanswered requests to the
+//! gateways that hold an uplink, and how often each uplink's holder has changed.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_transports::frames::uplink::HolderAnswer;
 use twin_transports::uplink::granting::HolderChanges;
 
-/// Arbitrates the claims to sites' uplinks on this node.
+/// Arbitrates between gateways that claim their site's shared uplink on this node.
 #[derive(Default)]
 pub(crate) struct UplinkArbiter(Mutex<UplinkArbiterState>);
 
@@ -26,8 +26,8 @@ struct UplinkArbiterState {
     scheduled_broadcasts: HashSet<SiteId>,
     /// Stopping gateways whose release of the uplink is in progress.
     releasing: HashSet<GatewayId>,
-    /// For each site, the pinned gateway, if its last claim was refused because fewer neighbours can reach it than can
-    /// reach the uplink's current holder.
+    /// The pinned gateways, by site, whose last claim to the uplink was refused because they are reachable by fewer
+    /// neighbours than the current holder.
     reached_by_fewer: HashMap<SiteId, GatewayName>,
 }
 
@@ -62,8 +62,8 @@ impl UplinkArbiter {
         is_first.then(|| UplinkReleaseGuard(self, gateway.clone()))
     }
 
-    /// Records whether the pinned gateway's claim was refused because fewer neighbours can reach it than can reach the
-    /// current holder.
+    /// Records whether the pinned gateway's claim was refused because that gateway is reachable by fewer neighbours
+    /// than the current holder.
     pub(crate) fn pin_ruled(&self, pinned: &GatewayId, is_reached_by_fewer: bool) {
         let mut state = self.0.lock();
         if is_reached_by_fewer {
@@ -73,8 +73,8 @@ impl UplinkArbiter {
         }
     }
 
-    /// Whether the pinned gateway's last claim was refused because fewer neighbours can reach it than can reach the
-    /// holder.
+    /// Whether the pinned gateway's last claim was refused because that gateway is reachable by fewer neighbours than
+    /// the current holder.
     pub(crate) fn is_reached_by_fewer(&self, site: &SiteId, pinned: &GatewayName) -> bool {
         self.0.lock().reached_by_fewer.get(site) == Some(pinned)
     }
@@ -94,8 +94,8 @@ impl UplinkArbiter {
         }
     }
 
-    /// Whether the rate limit allows another change of this site's holder. `is_pinned` is set if the new holder would
-    /// be the pinned gateway.
+    /// Whether the rate limit allows this site's uplink to change its holder again. `is_pinned` is set if the new
+    /// holder would be the pinned gateway.
     pub(crate) fn may_change(&self, site: &SiteId, is_pinned: bool, now: Duration) -> bool {
         self.0.lock().changes.get(site).is_none_or(|changes| changes.may_change(is_pinned, now))
     }
@@ -105,7 +105,7 @@ impl UplinkArbiter {
         self.0.lock().changes.entry(site.clone()).or_default().changed(is_pinned, now);
     }
 
-    /// Records that the operator has pinned another gateway.
+    /// Records that the operator has pinned the site's uplink to a different gateway.
     pub(crate) fn pinned(&self, site: &SiteId) {
         let mut state = self.0.lock();
         state.changes.entry(site.clone()).or_default().pinned();

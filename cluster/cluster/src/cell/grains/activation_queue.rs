@@ -4,8 +4,8 @@
 //! **Invariants**
 //! - Every queued grain is either taken by an activator or has its commands refused. The supervisor starts an activator
 //!   if there is none.
-//! - While the queue is not empty, a wake-up is pending for the activator, or will be sent when the activator starts or
-//!   the running load ends. At most one wake-up is pending, however many grains wait.
+//! - While the queue is not empty, a wake-up message is pending for the activator, or will be sent when the activator
+//!   starts or the current batch of twins has been loaded. At most one wake-up is pending, however many grains wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ struct ActivationQueueState<O> {
     pending: VecDeque<(Arc<O>, Vec<PendingGrain>)>,
     /// Grains whose twins must be loaded, in arrival order.
     cold: VecDeque<(Arc<O>, PendingGrain)>,
-    /// Whether a load is under way. Only one runs at a time: concurrent loads would compete for one disk and few cores,
-    /// and each would have a smaller batch.
+    /// Whether a batch of twins is being loaded. Only one load runs at a time: concurrent loads would compete for one
+    /// disk and few cores, and each would have a smaller batch.
     is_loading: bool,
     /// Whether the queue is closed, because its activator could not be restarted.
     is_closed: bool,
@@ -137,7 +137,8 @@ pub(super) struct GrainLoadJob<O: GrainOwner> {
     pub(super) under_way: GrainLoadGuard<O>,
 }
 
-/// Guard for a running load. Dropping the guard, even during a panic, lets the next load start.
+/// Guard held while a batch of twins is being loaded. Dropping the guard, even during a panic, lets the next load
+/// start.
 pub(super) struct GrainLoadGuard<O: GrainOwner>(Arc<ActivationQueue<O>>);
 
 impl<O: GrainOwner> Drop for GrainLoadGuard<O> {

@@ -141,8 +141,8 @@ impl<O: GrainOwner> ActivationWorker<O> {
         }
         turns.give();
         drop(turns);
-        // Requeue the grains that received more commands meanwhile instead of running them now, so that other grains
-        // run first.
+        // If grains have received more commands meanwhile, requeue these grains instead of running them again now, so
+        // that other grains run first.
         let again: Vec<PendingGrain> =
             std::mem::take(&mut self.grains).into_iter().filter(|pending| table.still_waits(pending)).collect();
         if !again.is_empty() {

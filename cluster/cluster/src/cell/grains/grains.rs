@@ -61,7 +61,7 @@ enum TryLockOutcome {
     Behind,
 }
 
-/// Grains that have just had their first command queued, grouped by activator.
+/// Grains whose command queue has just become non-empty, grouped by activator.
 type PendingGrains = [Vec<PendingGrain>; ACTIVATORS];
 
 /// One shard of the grain table.
@@ -212,8 +212,9 @@ impl<O: GrainOwner> GrainTable<O> {
         Some(active.grain.install_twin(owner, loaded, self.clock.wall()))
     }
 
-    /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be
-    /// loaded first. That list is empty if the attempt failed only because grains were in use.
+    /// Tries to lock the grains of all `twins`, which must be distinct, without waiting. On failure, no grain stays
+    /// locked, and the error lists the twins that must be loaded first. That list is empty if the attempt failed only
+    /// because grains were in use.
     pub(crate) fn try_lock_all<'a>(
         &self,
         twins: impl Iterator<Item = &'a TwinId>,
@@ -270,8 +271,8 @@ impl<O: GrainOwner> GrainTable<O> {
 
     /// Puts a new grain for the twin into the table.
     fn insert_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
-        // A grain whose step panicked is broken but still in the table. Replace it only once it has no queued commands
-        // and all its commits are applied, so that the new grain reads them.
+        // A grain that panicked while running a command is broken but still in the table. Replace it only once it has
+        // no queued commands and all its commits are applied, so that the new grain reads the committed state.
         if let Some(broken) = shard.grains.get(twin) {
             if !is_idle(broken, owner) {
                 return Err(owner_changed());

@@ -144,7 +144,7 @@ mod tests {
             .first_cell();
         cluster.ready().await;
 
-        // A reply callback that blocks stalls the running load, and so all later loads of this queue.
+        // A reply callback that blocks will stall the running load, and therefore all later loads of this queue.
         let (is_held, held) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
         let hold = ReplyHandle::once(move |_| {

@@ -9,8 +9,8 @@ use crate::cell::CellHandle;
 use crate::registry::directory::aws_sessions::AwsSession;
 
 impl MqttDevices {
-    /// Reads a client's session linearizably, by its certificate's site, the SHA-256 of the certificate's public key,
-    /// and the client id. `None` if there is none, or it has expired.
+    /// Reads a client's session linearizably. The session is identified by the certificate's site, the SHA-256 of the
+    /// certificate's public key, and the client id. Returns `None` if there is no such session, or it has expired.
     pub async fn aws_session(
         &self,
         site: &SiteId,
@@ -23,8 +23,8 @@ impl MqttDevices {
         Ok(part.directory.aws_clients().aws_session(sha256, client_id)?.filter(|session| session.site == *site))
     }
 
-    /// Stores a client's session, replacing any previous one. Returns `false`, and changes nothing, if the sessions'
-    /// size limit would be exceeded.
+    /// Stores a client's session, replacing any previous one. Returns `false`, and changes nothing, if the limit on the
+    /// total size of all sessions would be exceeded.
     pub async fn keep_aws_session(
         &self,
         sha256: &[u8; 32],
@@ -43,8 +43,8 @@ impl MqttDevices {
         part.directory.aws_clients().forget_aws_session(sha256, client_id).await
     }
 
-    /// Removes the sessions that have expired or whose certificate is not registered, in the cells that this node
-    /// leads.
+    /// In each cell that this node leads, removes the sessions that have expired or whose certificate is not
+    /// registered.
     pub async fn sweep_aws_sessions(&self) -> Result<(), Refusal> {
         let mut parts: Vec<CellHandle> = self.cell.node.further_cells.lock().values().cloned().collect();
         parts.push(self.cell.node().first_cell());

@@ -60,13 +60,13 @@ impl DeviceCells {
         self.own.node().cell(self.own.registry().cell_of_site(site).ok()??)
     }
 
-    /// The gateway backend of `cell`, or of `own` if that is `None`.
+    /// The gateway backend of `cell`, or of `own` if `cell` is `None`.
     fn backend(&self, cell: Option<CellHandle>) -> GatewayBackend {
         GatewayBackend { cell: cell.unwrap_or_else(|| self.own.clone()) }
     }
 
-    /// A device's credentials, from the local replica. Refused while its site is moving between cells, since the row
-    /// that disables the device may be missing then.
+    /// Reads a device's credentials from the local replica. Refused while the device's site is moving between cells,
+    /// since the row that disables the device may be missing during the move.
     pub fn credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let part = self.of_twin(device);
         let part = part.as_ref().unwrap_or(&self.own);
@@ -76,8 +76,8 @@ impl DeviceCells {
         check_open().map(|()| credentials)
     }
 
-    /// Makes this node the gateway of a site's MQTT devices, when a group credential admits a device. Does nothing if
-    /// an operator has deleted that gateway, since the deletion is meant to lock out the site's devices.
+    /// Makes this node the gateway of a site's MQTT devices. Called when a group credential admits a device. Does
+    /// nothing if an operator has deleted that gateway, since the deletion is meant to lock out the site's devices.
     pub async fn serve_site(&self, site: &SiteId) -> Result<(), Refusal> {
         let cell = self.of_site(site).unwrap_or_else(|| self.own.clone());
         let Some((name, product_key)) = &cell.node.options.mqtt_gateway else { return Ok(()) };
@@ -87,7 +87,7 @@ impl DeviceCells {
         Ok(())
     }
 
-    /// The site of a client of AWS's device shadows: see [`crate::MqttDevices::site_of_aws_client`].
+    /// The site of an AWS Device Shadow client; see [`crate::MqttDevices::site_of_aws_client`].
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
@@ -156,14 +156,14 @@ impl DeviceCells {
         self.own.registry().cell_of_twin(device).unwrap_or(FIRST_CELL)
     }
 
-    /// The cell that serves a client of AWS's device shadows.
+    /// The cell that serves the AWS Device Shadow client with this certificate.
     pub fn cell_of_certificate(&self, sha256: &[u8; 32]) -> CellId {
         let site = self.own.registry().registered_site_of_certificate(sha256).ok().flatten();
         site.and_then(|site| self.own.registry().cell_of_site(&site).ok()?).unwrap_or(FIRST_CELL)
     }
 
-    /// A read barrier: resolves once everything committed before the call, in `cell` and in the registry, can be read
-    /// here. Refused if another node may lead the cell.
+    /// A read barrier: resolves once this node can read everything that was committed to `cell` and to the registry
+    /// before the call. Refused if this node cannot confirm that it leads the cell.
     pub async fn committed_before(&self, cell: CellId) -> Result<(), Refusal> {
         let part = self.own.node().cell(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
         part.committed_before().await?;

@@ -63,10 +63,10 @@ impl GroupCredentialRow {
 /// A request to a cell's leader.
 #[derive(Serialize, Deserialize)]
 pub enum GroupRequest {
-    /// Records that a device's certificate thumbprints follow group credentials: they are valid only while a group
-    /// credential admits the device. Sent to the first cell.
+    /// Records that a device's certificate thumbprints are valid only while a group credential admits the device; the
+    /// thumbprints are then said to follow the group. Sent to the first cell.
     Follow { device: TwinId, thumbprints: Vec<Vec<u8>> },
-    /// Adds the next page of twins to the counts of a group.
+    /// Counts the next page of twins, and adds the result to a group's totals.
     Count { name: DefinitionName, page: GroupPage },
 }
 
@@ -197,8 +197,8 @@ impl GroupCredentials {
         (counts, is_complete)
     }
 
-    /// Whether the cluster feature `group-members` is available, so that imported credentials can follow groups. Once
-    /// the feature is in use, this stays `true` even if a node's row does not list the feature.
+    /// Whether the cluster feature `group-members` is available, so that imported credentials can be tied to group
+    /// credentials. Once the feature is in use, this stays `true` even if a node's row does not list the feature.
     fn has_members(&self) -> Result<bool, Refusal> {
         let feature = ClusterFeature::GROUP_MEMBERS;
         Ok(self.context.cell.node.registry.node_table().is_in_use(feature)? || self.context.supports(feature)?)
@@ -330,7 +330,7 @@ mod tests {
         assert!(!GroupCredentialRow { key: None, ..before }.is_retired_by(None));
     }
 
-    /// The fields are in the order of the tuple variants that earlier releases send.
+    /// The named fields must stay in the same order as the fields of the tuple variants sent by earlier releases.
     #[test]
     fn named_fields_are_encoded_like_the_released_tuples() {
         twin_core::assert_encoded_as_tuples! {

@@ -1,5 +1,5 @@
-//! Determines which imported keys and thumbprints follow group credentials. A credential that follows a group is not
-//! valid by itself: the device is admitted only while a group credential admits it.
+//! Determines which imported keys and thumbprints depend on a group credential. Such a credential is said to follow the
+//! group, and is not valid by itself: the device is admitted only while a group credential admits it.
 //!
 //! This is needed because an export from an Azure hub lists the keys and certificates of an enrolment group as if they
 //! were each device's own.
@@ -7,7 +7,7 @@
 //! A deleted group key is kept as a retired key, and no device's credentials are rewritten, so a revocation cannot miss
 //! a site that is moving. Only thumbprints need a membership row each, since a thumbprint does not reveal its issuer.
 //!
-//! **Invariant:** a credential that has followed a group never becomes the device's own again. The record of its
+//! **Invariant:** a credential that has followed a group never becomes valid by itself again. The record of its
 //! membership is stored in the registry, separately from the device's credentials, and is never deleted. So no import
 //! revives a revoked credential, and deleting a group credential revokes its devices' keys in all cells with one
 //! commit.
@@ -46,8 +46,8 @@ pub struct GroupCounts {
 }
 
 impl GroupMembership {
-    /// Returns those of a device's imported keys or thumbprints that follow a group. If `site` is `None`, a key derived
-    /// from a group's key is returned even if that group does not cover the device.
+    /// Filters a device's imported keys or thumbprints, and returns the credentials that follow a group. If `site` is
+    /// `None`, a key derived from a group's key is returned even if that group does not cover the device.
     pub fn following(
         &self,
         device: &TwinId,
@@ -75,8 +75,8 @@ impl GroupMembership {
         Ok(following > 0 && following == imported(proof).len() && !is_covered)
     }
 
-    /// Adds a page of a cell's twins to the counts of a group, and returns the id after which the next page begins.
-    /// Does blocking I/O.
+    /// Counts one page of a cell's twins, and adds the result to a group's totals. Returns the id after which the next
+    /// page begins. Does blocking I/O.
     pub(super) fn count_page(
         &self,
         cell: &FeatureContext,

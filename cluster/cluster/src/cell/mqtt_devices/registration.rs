@@ -50,13 +50,14 @@ impl MqttDevices {
         self.cell.call(device, TwinCommand::Register(Box::new(credentials)), 0).await.map(drop)
     }
 
-    /// Reads the site in which a device is registered from the local replica's applied state.
+    /// Returns the site in which a device is registered, according to the local replica's applied state.
     pub fn site_of_device(&self, device: &TwinId) -> Result<Option<SiteId>, Refusal> {
         Ok(self.cell.directory.home(device)?.map(|home| home.site))
     }
 
-    /// Returns [`crate::RegistryHandle::device_master_key`] if the site has the node's MQTT gateway, with this name and
-    /// product key. Otherwise returns `None`, since no device of the site then has a derived key.
+    /// Returns [`crate::RegistryHandle::device_master_key`] if the site has the node's built-in MQTT gateway,
+    /// identified by this name and product key. Otherwise returns `None`, since no device of the site then has a
+    /// derived key.
     pub fn master_key_of_site(
         &self,
         site: &SiteId,
@@ -106,8 +107,8 @@ impl MqttDevices {
         sha256: &[u8; 32],
         touch: ThingAccess<'_>,
     ) -> Result<(), Refusal> {
-        // Record the certificate in the registry first. Nodes find the client's cell there, and a certificate belongs
-        // to one site in the whole cluster.
+        // Record the certificate in the registry first, because nodes use the registry to find the client's cell, and
+        // because a certificate may belong to only one site in the whole cluster.
         if self.cell.id != FIRST_CELL {
             let node = &self.cell.node;
             if self.cell.node().role_in(FIRST_CELL).is_active() {

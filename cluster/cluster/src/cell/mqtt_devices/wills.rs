@@ -14,7 +14,8 @@ impl MqttDevices {
         Ok(self.cell.store.will(device)?.map(|row| row.will))
     }
 
-    /// Returns a page of the wills that were stored under earlier leaderships. Refused if another node leads.
+    /// Returns a page of the wills that were stored during earlier leadership periods. Refused if another node is the
+    /// leader.
     pub async fn wills_left(&self, after: Option<TwinId>) -> Result<WillPage, Refusal> {
         self.cell.store.confirm_committed().await?;
         let cell = self.cell.store.clone();

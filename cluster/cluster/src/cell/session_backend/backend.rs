@@ -66,8 +66,8 @@ impl GatewayBackend {
         }
     }
 
-    /// Logs and reports that two gateways use the same credentials. Both gateways are informed: the newer by a refusal
-    /// or a notice, and the older by a notice or by its session's close reason.
+    /// Logs and reports that two gateways use the same credentials, and informs both. The newer gateway gets a refusal
+    /// or a notice; the older gateway gets a notice or its session's close reason.
     fn conflict(&self, hello: &VerifiedHello, standing: String, denied: bool) {
         let gateway = &hello.gateway;
         tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways are using the same credentials");
@@ -147,8 +147,8 @@ impl GatewayBackend {
             self.cell.store.hooks().iter().try_for_each(|hook| hook.follow_registry())?;
             terms = find_terms();
         }
-        // Check the leadership: a node that has lost it has no hooks, and that must not be mistaken for "no template
-        // admits the id".
+        // Check that this node is still the leader. A former leader has no hooks, and their absence must not be
+        // mistaken for "no template admits the id".
         self.cell.store.lead()?;
         match terms {
             Some(terms) => self.cell.admit_device(twin, site, terms).await,
@@ -203,7 +203,7 @@ impl GatewayBackend {
             match self.cell.gates.enter(site).and_then(|inside| Ok(self.enrols(site, twin)?.then_some(inside))) {
                 Ok(Some(inside)) => reply = inside.until_answered(reply),
                 Err(refusal) if refusal.retry_after().is_some() => return reply.send(Err(refusal)),
-                // The command may not create the twin, but may still update an existing one.
+                // Forbid the command to create the twin. It can still update an existing twin.
                 _ => *may_create = false,
             }
         }
@@ -216,8 +216,8 @@ impl GatewayBackend {
 const CREDENTIAL_CONFLICT: &str = "credential-conflict";
 
 impl GatewayBackend {
-    /// The fencing token of this leadership for the site's twins. A refusal is returned only after the leadership is
-    /// confirmed.
+    /// This leader's fencing token for the site's twins. A refusal is returned only after this node has confirmed that
+    /// it is still the leader.
     pub(crate) async fn proven_owner(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         self.cell.directory.proven(|| self.cell.owner_order(site)).await
     }
@@ -239,8 +239,8 @@ impl GatewayBackend {
             return Ok(None);
         }
         let node = self.cell.node();
-        // Notify the leader of the redirect before the gateway reconnects. Earlier releases refuse the notification,
-        // which is harmless.
+        // Tell the cell's leader about the redirect before the gateway reconnects. A leader on an earlier release
+        // refuses this notification, which is harmless.
         let (owner, _noted) = tokio::join!(
             node.ask_leader(cell, member_request::Owner(site.clone())),
             node.ask_leader(
@@ -327,8 +327,8 @@ impl SessionBackend for GatewayBackend {
         let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
         let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();
 
-        // The handshake read the key before the leadership was confirmed, so check it again. A revoked key must not
-        // displace the new key's session.
+        // The handshake read the gateway's key before the leadership was confirmed, so check the key again. A gateway
+        // with a revoked key must not displace a session that uses the new key.
         if self.cell.gateways.get(&gateway)?.is_some_and(|row| !row.takes(&hello.key, self.cell.node.clock.wall())) {
             return Err(Refusal::GatewayNotFound { site: gateway.site, name: gateway.name });
         }

@@ -23,8 +23,8 @@ impl GatewayBackend {
         }
 
         // While the site is moving in, or is being erased after moving out, this cell may lack the site's gateway rows.
-        // That must cause a retryable error, not an authentication failure. The site stays sealed until its own row is
-        // deleted.
+        // A missing row must then cause a retryable error, not an authentication failure. The site stays sealed until
+        // the site's own row is deleted.
         let directory = &self.cell.directory;
         let read = || {
             directory.site(&gateway.site)?;

@@ -26,7 +26,7 @@ pub struct AdmissionTerms {
     pub pattern: IdPattern,
     /// Maximum number of the site's twins that may match `pattern`.
     pub twins_max: usize,
-    /// Other sites that templates would assign the id to. The device is not admitted if any of them exists.
+    /// Other sites to which templates would assign the id. The device is not admitted if any of these sites exists.
     pub rival_sites: Vec<SiteId>,
 }
 
@@ -46,7 +46,7 @@ pub struct UnknownDevice {
 /// The reason listed for a device whose admission cannot be decided while a cell is down.
 const WAITS_FOR_CELL: &str = "a cell is down, and one of its sites may own the id";
 
-/// The leader's in-memory state about devices without a twin.
+/// The leader's in-memory state about devices that have no twin.
 #[derive(Default)]
 pub(crate) struct NewDevices {
     unknown: Mutex<HashMap<SiteId, BTreeMap<TwinId, UnknownDevice>>>,
@@ -101,8 +101,8 @@ impl CellHandle {
         if self.node.clock.monotonic() >= count.current_until {
             let this = self.clone();
             let site = site.clone();
-            // The lock moves into the blocking task, so that the count completes and is kept even if the attach that
-            // started it times out.
+            // Move the lock guard into the blocking task, so that the count completes and is cached even if the attach
+            // that started it times out.
             count = run_blocking(move || {
                 let counted = this.count_matching(&site, &terms.pattern)?;
                 let current_until = this.node.clock.monotonic() + ADMISSION_COUNT_KEPT;

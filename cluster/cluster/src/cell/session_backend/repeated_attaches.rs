@@ -1,4 +1,4 @@
-//! Confirms the attaches of idle devices from their rows, so that a new leader need not load all twins.
+//! Confirms idle devices' repeated attaches from the twins' stored rows, so that a new leader need not load all twins.
 
 use twin_core::refusal::Refusal;
 use twin_core::twin::{ConfirmedAttach, RepeatedAttach};

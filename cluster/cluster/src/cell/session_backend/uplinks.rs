@@ -1,7 +1,7 @@
-//! A site's shared uplink: decides the gateways' claims to it, and tells them which gateway holds it.
+//! Decides gateways' claims to their site's shared uplink, and tells the gateways which of them holds the uplink.
 //!
-//! **Invariant:** a holder's epoch is committed before any gateway is told of it, so each epoch has one holder,
-//! whichever node leads.
+//! **Invariant:** an uplink's epoch is committed with its holder before any gateway learns of that epoch. So each epoch
+//! has one holder, even across changes of leader.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -25,7 +25,8 @@ use crate::cell::sites::GatewayView;
 use crate::limits::{LAN_PROBLEM_BYTES_MAX, NEIGHBOUR_BROADCAST_DELAY};
 use crate::registry::directory::SiteRow;
 
-/// The reason recorded when the uplink's holder stops, and again when the next gateway takes the uplink over.
+/// The reason recorded for an uplink change when the holder shuts down, and again when the next gateway takes over the
+/// uplink.
 const HOLDER_LEFT: &str = "holder-left";
 
 /// How the gateways of a site reach the nodes.
@@ -56,13 +57,13 @@ pub enum UnmetUplinkRequirement {
     Session,
     /// The gateway has no LAN address at which other gateways can reach it.
     LanAddress,
-    /// Fewer neighbours can reach the gateway than can reach the current holder.
+    /// The gateway is reachable by fewer neighbours than the current holder.
     Neighbours,
 }
 
 impl UplinkView {
-    /// Builds the view. `is_reached_by_fewer` returns whether the pinned gateway's claim was refused because fewer
-    /// neighbours reach it than reach the holder.
+    /// Builds the view. `is_reached_by_fewer` returns whether the pinned gateway's claim was refused because that
+    /// gateway is reachable by fewer neighbours than the current holder.
     pub(crate) fn new(
         row: &SiteRow,
         gateways: &[GatewayView],
@@ -216,8 +217,8 @@ impl GatewayBackend {
         let site = &gateway.site;
         let row = self.cell.directory.open_site(site)?;
 
-        // Only a directly connected gateway with a LAN address may hold the uplink. Its link needs no further check,
-        // since the claim has just arrived over it.
+        // Only a directly connected gateway with a LAN address may hold the uplink. The gateway's link needs no
+        // liveness check, since the claim has just arrived over that link.
         let has_own = |way: &LinkRoute| matches!(way, LinkRoute::Direct | LinkRoute::Tcp);
         let may = self.cell.sessions.inspect(gateway, |session, _| {
             session.is_some_and(|session| session.hello.lan.is_some() && has_own(&session.hello.way))
@@ -306,7 +307,8 @@ impl GatewayBackend {
         });
     }
 
-    /// Frees the uplink if this removed gateway holds it, so that no claim waits for its answer.
+    /// Frees the uplink if this removed gateway holds it, so that a later claim need not wait for an answer from that
+    /// gateway.
     pub(crate) async fn free_uplink(&self, gateway: &GatewayId) -> Result<(), Refusal> {
         self.free(gateway, None, "holder-removed").await
     }

@@ -1,11 +1,11 @@
 //! Background deletions: of a site with all its contents, and of the twins of a removed gateway.
 //!
-//! The target is first marked for deletion in a committed row. A single task then deletes the target under one
-//! leadership, and clears the mark last.
+//! The target is first marked for deletion in a committed row. A single task on the leader then deletes the target, and
+//! clears the mark last.
 //!
 //! **Invariant:** a marked deletion continues until its mark is cleared, even if any node is killed meanwhile. Every
 //! step is idempotent and works on the remaining rows, and each new leader resumes the marked deletions. Rows are
-//! deleted only under the leadership under which they were read: after a change of leader, the deletion may have
+//! deleted only in the leadership period in which they were read: after a change of leader, the deletion may have
 //! finished and the target may have been recreated.
 
 use std::collections::HashMap;
@@ -43,13 +43,13 @@ pub(crate) struct RunningDeletions {
 
 #[derive(Debug)]
 struct RemovalTask {
-    /// The leadership under which the task runs.
+    /// The leader epoch in which the task runs.
     epoch: LeaderEpoch,
     is_done: watch::Receiver<bool>,
 }
 
-/// Removes the task that deletes `marked` from the table, but only if it belongs to the leadership `epoch`, so that a
-/// later leadership's task is kept.
+/// Removes the deletion task of `marked` from the table, but only if the task was started in `epoch`. A task from a
+/// later leader epoch is kept.
 fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalTarget, epoch: LeaderEpoch) {
     if under_way.get(marked).is_some_and(|task| task.epoch == epoch) {
         under_way.remove(marked);
@@ -83,8 +83,8 @@ impl Sites {
     /// Returns a handle to the task that deletes a marked target, and starts the task if there is none.
     pub(crate) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> DeletionHandle {
         let mut under_way = self.cell.removals.under_way.lock();
-        // Reuse a running task of the current leadership. A task of an earlier leadership ends by itself, so it is
-        // replaced.
+        // Reuse a running task from the current leader epoch. A task from an earlier epoch is replaced, since it will
+        // exit by itself.
         if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
             return DeletionHandle { is_done: Some(task.is_done.clone()) };
         }
@@ -146,7 +146,7 @@ impl Sites {
         }
     }
 
-    /// Resumes the deletions of the previous leader each time that this node begins to lead.
+    /// Each time this node becomes the leader, resumes the deletions that the previous leader left unfinished.
     pub(crate) async fn resume_deletions_when_leading(self) {
         let mut leads = self.cell.directory.readiness();
         loop {
@@ -192,9 +192,9 @@ impl Sites {
         run_blocking(read).await
     }
 
-    /// Handles a deletion mark whose commit has an unknown outcome. If `closed` is given, keeps the site's gate closed
-    /// until the outcome is known. Then resumes the marked deletions. Runs in the background, since the outcome may
-    /// stay unknown until this node leads again.
+    /// Recovers after a commit of a deletion mark has ended with an unknown outcome. If `closed` is given, keeps the
+    /// site's gate closed until the outcome is known. Then resumes the marked deletions. Runs in the background, since
+    /// the outcome may stay unknown until this node leads again.
     pub(crate) fn settle_mark(&self, closed: Option<ClosedGateGuard>) {
         let this = self.clone();
         self.cell.node.tasks.spawn(async move {

@@ -77,7 +77,7 @@ impl Sites {
         add: Vec<TwinId>,
         remove: Vec<TwinId>,
     ) -> Result<DevicesChanged, Refusal> {
-        // The gate keeps ids from being added to a site that is being deleted.
+        // Enter the site's gate, so that no ids are added to a site that is being deleted.
         let _inside = self.cell.gates.enter(&site)?;
         self.open_site(&site).await?;
         let writing = WriteGuard::new(self.cell.store.lead()?, self.cell.listing_devices.lock().await)?;

@@ -77,8 +77,8 @@ impl Sites {
         directory.erase_released_site(lead, site).await
     }
 
-    /// Returns a page of the credentials of devices whose ids the site has claimed but that have no twin, and the
-    /// cursor of the next page.
+    /// Returns a page of device credentials, and the cursor of the next page. The page covers the ids that the site has
+    /// claimed and that have no twin.
     pub(crate) async fn credentials_without_twins(
         &self,
         site: &SiteId,
@@ -90,7 +90,8 @@ impl Sites {
         run_blocking(read).await
     }
 
-    /// Deletes credentials that another cell has taken over.
+    /// Deletes the credential rows of `devices`, whose ids have passed to another cell. Skips devices that have a twin
+    /// in this cell.
     pub(crate) async fn forget_credentials(&self, lead: &LeaderHandle, devices: &[TwinId]) -> Result<(), Refusal> {
         let mut rows = Vec::new();
         for device in devices {

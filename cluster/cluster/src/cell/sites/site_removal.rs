@@ -103,8 +103,8 @@ impl Sites {
 
             let begun = begun.await;
             if matches!(begun, Err(Refusal::Unavailable { .. })) {
-                // Whether the entry was committed is unknown until the next term's barrier. The gate must stay closed
-                // until then.
+                // The outcome of the log entry's commit is unknown until the next term's barrier, so the site's gate
+                // must stay closed until then.
                 self.settle_mark(Some(closed));
             }
             if !begun? {
@@ -115,8 +115,8 @@ impl Sites {
         Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
     }
 
-    /// Whether a feature in use may write rows for a site, even one without twins. Such a site must be marked as being
-    /// deleted, because closing its gate does not stop those writes.
+    /// Whether any cluster feature in use may write rows for a site, even for a site without twins. If so, a site must
+    /// be marked as being deleted, because closing its gate does not stop those writes.
     fn features_write_site_rows(&self) -> bool {
         let is_in_use = |row_type: &RowType| {
             row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)

@@ -33,9 +33,9 @@ pub struct SiteView {
     pub epoch: u64,
     /// The site's incarnation, which is higher than that of every deleted site with the same id.
     pub incarnation: u64,
-    /// The policy for two gateways with the same credentials.
+    /// What to do when two gateways connect with the same credentials.
     pub conflict: ConflictPolicy,
-    /// Whether offline gateways, offline devices and faults of boxes raise alarms even without a rule.
+    /// Whether offline gateways, offline devices and box faults raise alarms even without a rule.
     pub has_system_alarms: bool,
     /// Whether the site and its contents are being deleted.
     pub deleting: bool,
@@ -66,9 +66,9 @@ pub struct PlacementView {
 /// A page of sites, ordered by id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SitePage {
-    /// The sites. Fewer than requested if they have many gateways.
+    /// The sites. The page may hold fewer sites than requested if they have many gateways.
     pub sites: Vec<SiteView>,
-    /// The next page begins after this site; `None` on the last page.
+    /// The cursor of the next page, which begins after this site; `None` on the last page.
     pub next: Option<SiteId>,
 }
 
@@ -90,8 +90,8 @@ pub struct GatewayView {
     pub peer: Option<String>,
     /// The route of the gateway's session.
     pub way: Option<LinkRoute>,
-    /// Whether the gateway is connected without a proxy. `false` for the gateway of MQTT devices, which is the node
-    /// itself, and for a former proxy that was replaced because it stopped answering.
+    /// Whether the gateway is connected without a proxy. Also `false` in two special cases: the built-in MQTT gateway,
+    /// which is the node itself, and a former proxy that was replaced because it stopped answering.
     pub has_own_link: bool,
     /// Whether the gateway has announced a LAN address at which its neighbours can reach it.
     pub is_on_lan: bool,
@@ -109,14 +109,15 @@ pub struct GatewayView {
     pub last_seen: Option<WallTime>,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
-    /// Whether the gateway refuses to report to this cluster because it has already seen a newer lineage of the
-    /// cluster.
+    /// Whether the gateway refuses to report because this cluster's lineage is older than a lineage that the gateway
+    /// has already seen.
     pub left_as_stale: bool,
     /// The address of the cell's leader, if the gateway reaches other nodes but keeps failing to reach the leader.
     pub unreachable_address: Option<String>,
     /// The SHA-256 of the certificate's public key, in hexadecimal; `None` if the gateway authenticates with a secret.
     pub certificate_sha256: Option<String>,
-    /// The expiry of the certificate that the gateway presented for its session, if it presented one that expires.
+    /// When the certificate that the gateway presented for its session expires; `None` if it presented no certificate
+    /// with an expiry.
     pub certificate_ends_at: Option<WallTime>,
 }
 
@@ -202,7 +203,8 @@ impl Sites {
         self.site_view(site, &row)
     }
 
-    /// Returns a page of this cell's sites from the local replica. Each page is at least as new as the previous one.
+    /// Returns a page of this cell's sites from the local replica. Each page is at least as up to date as the previous
+    /// page.
     pub async fn sites_stale(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let this = self.clone();
         let read = move || this.site_page(after.as_ref(), limit);
@@ -216,7 +218,7 @@ impl Sites {
         let mut scanned = 0;
         for (site, row) in &page.rows {
             scanned += 1;
-            // Skip the sites of other cells, for which the registry has placement rows.
+            // Skip sites of other cells. They appear in this scan because the registry stores their placement rows.
             if row.cell != self.cell.id
                 || self.cell.registry().has_further_cells() && self.cell.directory.site(site).is_err()
             {
@@ -388,7 +390,8 @@ impl Sites {
         self.cell.node.tasks.spawn(change).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// The row of a site that accepts new twins and gateways. Refused if the site is missing, moving or being deleted.
+    /// Returns the row of a site that accepts new twins and gateways, or a refusal if the site is missing, moving or
+    /// being deleted.
     pub(crate) async fn open_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
         self.cell.directory.proven(|| self.cell.directory.open_site(site)).await
     }

@@ -9,8 +9,8 @@ use twin_core::limits::ALARM_RESERVE_PART;
 /// A byte budget shared by all commands of a cell, and a separate reserve for alarms.
 ///
 /// **Invariant:** the reserve is charged only for alarms, for urgent requests to hooks, and for attaches that the
-/// gateway says an alarm is waiting for. So an overloaded node still accepts alarms. A gateway that falsely marks
-/// attaches as urgent can exhaust only the reserve, which it could also do by raising alarms.
+/// gateway marks as urgent because an alarm is waiting for them. So an overloaded node still accepts alarms. A gateway
+/// that falsely marks attaches as urgent can exhaust only the reserve, which it could also do by raising alarms.
 #[derive(Debug)]
 pub(crate) struct AdmissionControl {
     common: ByteBudget,

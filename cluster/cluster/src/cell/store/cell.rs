@@ -1,4 +1,4 @@
-//! [`CellStore`], the twin store of one cell: its state, and the start and end of each leadership.
+//! [`CellStore`], the twin store of one cell: its state, and what happens when this node gains or loses the leadership.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -42,7 +42,7 @@ thread_safe! {
     ///
     /// Despite its name, this is not the whole cell. It is the `store` field of `CellReplica`, which callers reach
     /// through `CellHandle`. The replica also holds the Raft group, the directory and the gateway sessions. The store
-    /// outlives leaderships; the state of one leadership is a [`CellLeadership`].
+    /// persists across changes of leader; the state of one leadership period is in a [`CellLeadership`].
     pub(crate) struct CellStore {
         me: Weak<Self>,
         pub(super) reader: GroupReader,
@@ -127,7 +127,8 @@ impl CellStore {
         let _ = self.directory.set(directory);
     }
 
-    /// Sets the context from which each leadership creates its hooks. Called once, before the cell has a leader.
+    /// Sets the context from which hooks are created each time this node becomes the leader. Called once, before the
+    /// cell has a leader.
     pub(crate) fn set_hook_context(&self, context: HookContext) {
         let _ = self.hook_context.set(context);
     }
@@ -164,7 +165,8 @@ impl CellStore {
         self.floors.all()
     }
 
-    /// Raises the rows of these home slots to at least the given values, and commits the rows.
+    /// Raises the version floors and lowest valid claim numbers of these home slots to at least the given values, and
+    /// commits the slots' rows.
     pub(crate) async fn raise_slots(
         &self,
         lead: &LeaderHandle,
@@ -187,8 +189,8 @@ impl CellStore {
         self.floors.by_claim(twin, number, give)
     }
 
-    /// Voids the claims on these ids up to the given numbers, and commits the change so that later leaders see it. This
-    /// also voids older claims on other ids in the same home slots; those claims are then requested again.
+    /// Voids the claims on these ids up to the given claim numbers, and commits the change so that later leaders see
+    /// it. This also voids older claims on other ids in the same home slots; those claims are then requested again.
     pub(crate) async fn void_claims(&self, lead: &LeaderHandle, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
         let raised = self.floors.void_claims(void);
         self.raise_slots(lead, &raised).await
@@ -220,8 +222,8 @@ impl CellStore {
         loop {
             let epoch = self.kept_events.keep().await;
             let observation = self.observers.observe(after, life, reports);
-            // Retry if a new epoch began meanwhile, since the new epoch may not be storing events yet. An epoch that
-            // begins after this check ends the subscription.
+            // Retry if a new leader epoch began meanwhile, since the new epoch may not be storing events yet. If an
+            // epoch begins after this check, it ends the subscription.
             if self.kept_events.epoch() == epoch {
                 return observation;
             }
@@ -259,11 +261,11 @@ impl CellStore {
         span
     }
 
-    /// Evicts this cell's share of the grains that exceed the node's budget.
+    /// Evicts grains to free this cell's share of the memory by which the node exceeds its budget.
     pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
         if leadership.is_none() && self.reader.packed_count() > 0 {
-            // A load that finished after the leadership ended may have left packed twins behind.
+            // A twin load that finished after this node lost the leadership may have left packed twins in memory.
             drop(self.reader.take_packed());
         }
         if let Some(leadership) = leadership.filter(|leadership| self.grains.needs_trim(leadership)) {
@@ -285,12 +287,12 @@ impl CellStore {
         self.leadership.read().as_ref().map(|leadership| leadership.time()).ok_or_else(owner_changed)
     }
 
-    /// Resolves once everything submitted before the call is applied. Refused while the log waits for disk space.
+    /// Resolves once everything submitted before the call is applied. Refused while the log is stalled by a full disk.
     pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
         self.lead()?.confirmed().await
     }
 
-    /// Resolves when everything committed before the call can be read here.
+    /// A read barrier: resolves once this node can read everything that was committed before the call.
     pub(crate) async fn confirm_committed(&self) -> Result<(), Refusal> {
         self.lead()?.confirmed_committed().await
     }
@@ -332,8 +334,8 @@ impl LeadershipHooks for CellStore {
             match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hooks()?))) {
                 Ok(read) => read,
                 Err(refusal) => {
-                    // Without the version floors, a recreated twin could reuse old versions. So the cell does not start
-                    // serving.
+                    // Do not start serving without the version floors, since a recreated twin could then reuse old
+                    // versions.
                     tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
                     return;
                 }

@@ -16,7 +16,7 @@ use twin_core::history::History;
 use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{GroupReader, RowChange};
 
-/// The history rows that one leadership has submitted to the committer and that may not be applied yet.
+/// The history rows that were submitted to the committer in one leader epoch, and that may not be applied yet.
 #[derive(Default)]
 pub(super) struct HistoryWriteCache(Mutex<InFlightHistoryRows>);
 
@@ -45,8 +45,8 @@ impl HistoryWriteCache {
 
             let stored = if new.is_first { Ok(None) } else { self.latest(reader, lead, &key) };
             let history = stored.and_then(|row| Ok(History::of_incarnation(new.incarnation, row.as_deref())?));
-            // Start a new history if the stored one is unreadable: the twin has already changed, so the turn cannot be
-            // refused. If the disk caused the error, the storage has failed and commits nothing more.
+            // Start a new history if the stored history is unreadable: the twin has already changed, so the turn cannot
+            // be refused. After a disk error this loses nothing, since the failed storage accepts no further commits.
             let history = history.unwrap_or_else(|error| {
                 tracing::error!(twin = %change.twin, %error, "failed to read twin history; starting a new history");
                 History::default()

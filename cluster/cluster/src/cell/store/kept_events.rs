@@ -3,7 +3,8 @@
 //!
 //! Events are stored only if there is or was an observer. The first observer sets a flag in a row, so that later
 //! leaders keep storing events. When the retention task finds that no observer is left, it records the newest event
-//! number. Once the size limit forces the deletion of a later event, events of that kind are no longer stored.
+//! number. Once the size limit forces the deletion of an event beyond that number, a returning observer would miss
+//! events anyway, so events of that kind are no longer stored.
 //!
 //! **Invariant:** an event committed after a subscription began either has a row, or lies within the range of event
 //! numbers that is recorded as deleted.
@@ -11,8 +12,8 @@
 //! Since the events are rows, observers need no queue or registration: an observer's position is the id of the last
 //! event that it received.
 //!
-//! In a cluster with mixed releases, a leader of an earlier release stores no events, and the `eventsFollow` field of a
-//! later replay does not reveal that gap.
+//! In a mixed-release cluster, a leader on an earlier release stores no events, and the `eventsFollow` field of a later
+//! replay does not reveal that gap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,7 +61,7 @@ pub(super) struct EventCounters {
     gone: EventNo,
     events: EventKindState,
     alarms: EventKindState,
-    /// Bytes added since the bookkeeping row was last written.
+    /// Bytes of events stored since the bookkeeping row was last written.
     uncounted_bytes: u64,
     /// The ticket of the commit that turned on event storage.
     mark: CommitTicket,
@@ -68,10 +69,11 @@ pub(super) struct EventCounters {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct EventKindState {
-    /// The kind's bookkeeping, excluding the rows that are being deleted.
+    /// The retention state of this kind of event. Its byte count excludes rows that are being deleted.
     row: KeptKindRow,
-    /// The newest event number at the time when the retention task first found no observer. Once a later event is
-    /// deleted, this kind is no longer stored. `None` while there is an observer.
+    /// The newest event number at the moment when the retention task first found that no observer was left. Once an
+    /// event beyond this number is deleted, events of this kind are no longer stored. `None` while there is an
+    /// observer.
     unobserved_since: Option<EventNo>,
 }
 
@@ -197,7 +199,7 @@ impl EventRetention {
         numbers.events.row.bytes + numbers.alarms.row.bytes + self.deleting_bytes.load(Ordering::Relaxed)
     }
 
-    /// Starts a leadership epoch. Returns an event number higher than that of every event committed before.
+    /// Starts a leader epoch. Returns an event number higher than that of every event committed before this epoch.
     pub(super) fn begin(&self, lead: &LeaderHandle, reader: &GroupReader) -> EventNo {
         // If the bookkeeping row is unreadable, no events are stored until the next observer subscribes, and resuming
         // observers are told of a gap. The read has already logged the error.
@@ -281,7 +283,7 @@ impl EventRetention {
             // Give up if the rows cannot be read. The read has already logged the error.
             let Ok(oldest) = OldestEvents::read(&reader, kind, *deleted, enough).await else { return };
             if oldest.events.is_empty() {
-                // The byte count includes events that are not committed yet, so there are no rows to delete. Wait for
+                // No committed rows are left to delete, so the byte count must include uncommitted events. Wait for
                 // their commit and retry once; after that, wait for a notification.
                 if has_waited || lead.confirmed().await.is_err() {
                     self.wake.notified().await;
@@ -319,8 +321,8 @@ impl EventRetention {
     }
 
     /// Deletes events in one log entry, which bypasses the budgets because it frees space. Does not wait for the
-    /// commit: in an event storm the entry queues behind many other entries, and the next deletions must be submitted
-    /// without delay.
+    /// commit: during a burst of events the entry queues behind many other entries, and the next deletions must be
+    /// submitted without delay.
     fn delete(self: &Arc<Self>, lead: &LeaderHandle, kind: EventKind, oldest: OldestEvents, is_observed: bool) {
         let OldestEvents { events, bytes, up_to } = oldest;
         let mut rows: Vec<_> =
@@ -345,7 +347,7 @@ impl EventRetention {
     }
 }
 
-/// Counts bytes as being deleted until the deletion commits or fails.
+/// Guard that counts bytes in `deleting_bytes` until their deletion commits or fails.
 struct EventDeletionGuard {
     kept: Arc<EventRetention>,
     bytes: u64,

@@ -95,8 +95,8 @@ impl OwningCell for CellLeadership {
         self.cell.floors.of(twin)
     }
 
-    /// `begun` is later than all commits of earlier terms, since the barrier that opened this term follows them in the
-    /// log.
+    /// The returned `begun` time is later than all commits of earlier terms, since the barrier that opened this term
+    /// follows those commits in the log.
     fn time(&self) -> OwnerTime {
         OwnerTime { owner: self.clock, begun: self.begun, now: self.cell.grains.clock().monotonic() }
     }
@@ -235,7 +235,8 @@ impl CellLeadership {
         Some((kind, kept_row(event, incarnation.unwrap_or_default())?))
     }
 
-    /// Extends a twin's deletion to all rows that the twin owns, except rows that its grain has already deleted.
+    /// Adds deletions to `rows` for all remaining rows that a deleted twin owns, skipping rows that its grain has
+    /// already deleted.
     fn delete_other_rows(&self, twin: &TwinId, rows: &mut Vec<RowChange>) {
         let may_write = |row_type| self.cell.directory.get().is_none_or(|directory| directory.may_write(row_type));
         for row_type in RowType::ALL.iter().filter(|row_type| row_type.owner == RowOwner::Twin && may_write(*row_type))
@@ -260,7 +261,8 @@ fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
     RowChange { family, key, value }
 }
 
-/// Updates the index of a site's twins in the same entry that creates or deletes a twin.
+/// Returns the update to a site's twin index when an event creates or deletes a twin. The update is committed in the
+/// same log entry as the event.
 fn index_change(event: &TwinEvent) -> Option<RowChange> {
     let key = || site_twin::key(&event.site, &event.twin);
     match event.kind {
@@ -273,7 +275,7 @@ fn index_change(event: &TwinEvent) -> Option<RowChange> {
 /// The row that records a twin's progress in a change of many twins. It is committed in the same entry as the write to
 /// the twin.
 fn fleet_step_change(twin: &TwinId, FleetStepDone { change, site, touched }: FleetStepDone) -> RowChange {
-    /// Mirrors the only variant of the `twin-changes` progress row that a grain writes.
+    /// Mirrors the progress row of the `twin-changes` crate. Only the variant that a grain writes is included.
     #[derive(serde::Serialize)]
     enum ChangeTwinRow {
         Changed(Vec<FleetChangedProperty>),

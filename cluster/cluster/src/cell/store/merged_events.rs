@@ -42,10 +42,11 @@ impl CellStore {
         EventId { kept: Some(kept), ..newest }
     }
 
-    /// Turns on event storage in a new cell if the first cell stores events. Call it before the cell serves.
+    /// Turns on event storage in a new cell if the first cell stores events. Must be called before the cell starts
+    /// serving.
     ///
-    /// **Invariant:** an observer of all cells that subscribed before this cell was created misses none of its events,
-    /// however late it discovers the cell.
+    /// **Invariant:** an observer of all cells that subscribed before this cell was created misses none of this cell's
+    /// events, however late the observer discovers the cell.
     pub(super) fn observe_if_new(&self, lead: &LeaderHandle) {
         let Some(directory) = self.directory.get().filter(|_| self.reader.cell() != FIRST_CELL) else { return };
         let is_observed = |row: KeptEventsBookkeeping| row.events.is_kept || row.alarms.is_kept;

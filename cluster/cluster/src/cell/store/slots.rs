@@ -49,7 +49,7 @@ impl Default for VersionFloors {
 }
 
 impl VersionFloors {
-    /// The floor above which twins in this id's slot start their versions.
+    /// The version floor of this id's home slot. A new twin's versions start above it.
     pub(crate) fn of(&self, twin: &TwinId) -> Floor {
         self.row(twin).floor
     }
@@ -104,8 +104,8 @@ impl VersionFloors {
         (number >= self.row(twin).claims_from).then(give)
     }
 
-    /// Voids the claims in these ids' slots up to the given numbers, and returns the rows to commit. On return, every
-    /// command under such a claim has already reached its grain.
+    /// Voids the claims in these ids' home slots up to the given claim numbers, and returns the rows to commit. On
+    /// return, every command that was submitted under a voided claim has already reached its grain.
     pub(crate) fn void_claims(&self, void: &[(TwinId, u64)]) -> Vec<(HomeSlot, HomeSlotRow)> {
         let _claims = self.claims.write();
         let rows = void

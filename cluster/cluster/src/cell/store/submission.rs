@@ -24,10 +24,10 @@ use crate::limits::RETRY_BUSY_MS;
 enum BudgetClass {
     /// Reads, which need only memory, and only while they are in flight.
     Read,
-    /// Alarms, the attaches that they wait for, and urgent requests to hooks. Like [`Self::Rows`], but a share of each
-    /// budget is reserved for them.
+    /// Alarms, attaches that an alarm is waiting for, and urgent requests to hooks. Like [`Self::Rows`], but a share of
+    /// each budget is reserved for this class.
     Alarms,
-    /// Writes, which need memory, dirty state, log space and disk space.
+    /// Writes, which need room in memory, in the budget for dirty rows, in the log and on disk.
     Rows,
     /// Device events. Like [`Self::Rows`], but refused earlier under load, which leaves headroom for other writes.
     Events,
@@ -84,8 +84,8 @@ impl CellStore {
         self.submit_all_to(self.leadership.read().clone(), batch);
     }
 
-    /// Like [`Self::submit_all`], for commands based on rows that were read under `lead`. Refused if that leadership
-    /// has ended.
+    /// Like [`Self::submit_all`], for commands based on rows that were read in the leader epoch of `lead`. Refused if
+    /// that epoch has ended.
     pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<SubmittedMessage>) {
         let now = self.leadership.read().clone();
         self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);

@@ -35,7 +35,7 @@ impl Devices<'_> {
         self.0.cell.admit_device(twin, site, terms).await
     }
 
-    /// The new devices of a site that cannot be admitted while another cell is down, ordered by id.
+    /// The site's new devices whose admission is waiting for a cell that is down, ordered by id.
     pub fn waiting(self, site: &SiteId) -> Vec<TwinId> {
         self.0.cell.waiting_devices(site)
     }

@@ -16,8 +16,8 @@ use crate::feature::FeatureContext;
 pub struct DryRun<'a>(pub &'a FeatureContext);
 
 impl DryRun<'_> {
-    /// Simulates writes on copies of committed twins. For each twin, returns the resulting history entry, `None` if the
-    /// write would have no effect, or the refusal. Does blocking I/O.
+    /// Simulates writes on copies of committed twins. Each twin's result is the history entry that the write would add,
+    /// `None` if the write would have no effect, or a refusal. Does blocking I/O.
     pub fn write(
         self,
         twins: &[TwinId],

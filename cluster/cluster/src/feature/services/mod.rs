@@ -1,4 +1,4 @@
-//! Services of the core that few features need. Each wraps a [`FeatureContext`](super::FeatureContext), as in
+//! Core services that only a few features need. Each wraps a [`FeatureContext`](super::FeatureContext), as in
 //! `Nodes(&cell).this_node()`.
 
 mod devices;

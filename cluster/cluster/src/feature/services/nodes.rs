@@ -35,7 +35,7 @@ impl Nodes<'_> {
         nodes
     }
 
-    /// The wall clocks of the other nodes that answer in time.
+    /// The current wall-clock times of the other nodes. Omits nodes that do not respond in time.
     pub async fn other_wall_clocks(self) -> Result<Vec<WallTime>, Refusal> {
         self.0.cell.node().other_wall_clocks().await
     }
@@ -58,8 +58,8 @@ impl Nodes<'_> {
         caught_up.ok().and_then(Result::ok).ok_or_else(owner_changed)
     }
 
-    /// Sends a request to the feature in the first cell on `node`, which may be this node. Uses the connection for
-    /// downloads, so large responses do not delay Raft messages.
+    /// Sends a request to the feature's instance in the first cell on `node`, which may be this node. Uses the separate
+    /// download connection, so large responses do not delay Raft messages.
     pub async fn ask_node<F: Feature>(self, node: ReplicaId, request: F::Request) -> Result<F::Response, Refusal> {
         let Some(peers) = self.0.cell.node.peers.as_ref().filter(|peers| peers.replica() != node) else {
             return answer_to_completion::<F>(self.0.first_cell(), request).await;

@@ -1,5 +1,5 @@
-//! The range of sequence numbers (`ChangeOrder`) of the open bulk changes: changes of many twins that have started but
-//! not ended. Writes of `tags` and `desired` consult this range.
+//! The range of sequence numbers (`ChangeOrder`) of open bulk changes. A bulk change writes to many twins, and is open
+//! from its start until it ends. Writes of `tags` and `desired` consult this range.
 
 use twin_consensus::LeaderHandle;
 use twin_core::later_writes::OpenChanges;

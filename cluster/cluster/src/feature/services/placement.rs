@@ -29,8 +29,7 @@ impl Placement<'_> {
         self.0.cell.registry().read_all_cells(read, is_partial).await
     }
 
-    /// Given an id that has no twin in this cell, returns whether it is certain that no other cell has such a twin
-    /// either.
+    /// For an id that has no twin in this cell, returns `true` if no other cell can have a twin with that id either.
     pub fn is_absent_everywhere(self, twin: &TwinId) -> bool {
         self.0.cell.directory.closed_to(twin, None).is_none()
     }

@@ -12,7 +12,7 @@ use crate::registry::directory::tokens::EditTokenRow;
 pub struct Tokens<'a>(pub &'a FeatureContext);
 
 impl Tokens<'_> {
-    /// The author that twins' histories record for writes with this admin token or Azure access policy.
+    /// The author that a twin's history records for writes made with this admin token or Azure access policy.
     pub fn author(self, name: &str) -> Author {
         self.0.cell.registry().author(name)
     }

@@ -35,8 +35,8 @@ impl NodeTable<'_> {
     /// Admits a new member, or updates an existing member's name and addresses. `check_lost` is called with a node that
     /// the request would replace, and returns an error if that node may not be replaced.
     ///
-    /// **Invariant:** a request is refused only after leadership is confirmed, because a deposed leader's rows may lack
-    /// the node.
+    /// **Invariant:** a request is refused only after this node's leadership is confirmed, because a deposed leader's
+    /// rows may not list the requesting node.
     pub(super) async fn admit_node(
         self,
         key: [u8; 32],

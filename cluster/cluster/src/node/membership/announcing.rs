@@ -1,8 +1,8 @@
 //! Announces this node's name and addresses to the cluster, and checks that it is still a member.
 //!
 //! A node that was removed while offline still has rows that list it as a member, and the other nodes refuse its
-//! messages without giving a reason. So a node asks about its membership whenever no leader responds, including at
-//! startup.
+//! messages without giving a reason. So a node asks the cluster whether it is still a member whenever no leader
+//! responds, including at startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,8 +135,8 @@ impl Membership {
         }
 
         match answer {
-            // Accept a removal only from this node's own cluster incarnation. Another incarnation, such as a restored
-            // backup or a recovered node, may be running at a member's address.
+            // Accept a removal notice only from this node's own cluster incarnation. Another incarnation, such as a
+            // restored backup or a recovered node, may be running at a member's address.
             JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(AnnouncementAnswer::Removed(why)),
             JoinAnswer::Refused { why } => Err(JoinError::Refused(why)),
             JoinAnswer::Member { joined, .. } => {

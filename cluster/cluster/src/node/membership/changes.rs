@@ -24,7 +24,7 @@ pub enum NodeChangeError {
     /// The registry or the Raft group refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The change needs a feature that cannot be used.
+    /// The change needs a cluster feature that is not available.
     #[error(transparent)]
     Feature(#[from] FeatureError),
 }
@@ -57,7 +57,7 @@ impl Membership {
         let nodes = self.directory.node_table().nodes()?;
         let row = nodes.iter().map(|(_, row)| row).find(|row| row.name == name);
         let row = row.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
-        // Do not give a replacement node the vote of a node other than the one that it replaces: the cluster would be
+        // A replacement node may take over only the vote of the node that it replaces. Otherwise the cluster would be
         // one voter short once the replaced node is removed.
         if !node.voter && row.replaces.is_some() && view.nodes.iter().filter(|node| node.voter).count() > 1 {
             return Err(NodeChangeError::Needed(format!(

@@ -1,5 +1,5 @@
-//! Each node reports its disk's condition to all others, so that a new leader knows immediately which nodes can take
-//! writes or leadership.
+//! Each node reports its disk's condition to all other nodes, so that a new leader knows immediately which nodes can
+//! accept writes or take over as leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

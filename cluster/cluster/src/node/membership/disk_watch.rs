@@ -244,8 +244,8 @@ impl Membership {
         for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
             match given {
                 Ok(()) => tracing::warn!(why = %trouble, "transferred leadership to another node"),
-                // The transfer may still have succeeded: this node's vote for the next leader may also be waiting for
-                // the disk.
+                // The transfer may still have succeeded: this node may be unable to confirm it because its vote for the
+                // next leader is also waiting for the disk.
                 Err(refusal) => {
                     tracing::warn!(%refusal, why = %trouble, "could not confirm leadership transfer to another node");
                 }

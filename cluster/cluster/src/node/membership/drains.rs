@@ -46,8 +46,9 @@ impl Membership {
         self.report_drain_to_leader(raft, &self.route).await;
     }
 
-    /// Sends this node's drain state to a cell's leader, which displays it and prefers other nodes as successors. If
-    /// this fails because the leader was only just elected, the next periodic request delivers the state.
+    /// Sends this node's drain state to a cell's leader, which shows the state to operators and prefers other nodes as
+    /// successors. If sending fails because the leader was only just elected, the next periodic request delivers the
+    /// state.
     pub(crate) async fn report_drain_to_leader(&self, raft: &Raft, route: &LeaderRoute) {
         let told = async { while route.catch_up(raft).await.is_err() && self.pause(DRAIN_TELL_PAUSE).await {} };
         let _heard = timeout(DRAIN_CHECK_INTERVAL, told).await;

@@ -22,7 +22,7 @@ struct LoggedPeerStates {
     active: Option<ClusterMember>,
     /// Nodes that were logged as silent.
     silent: BTreeSet<ReplicaId>,
-    /// Members whose address was logged as taken by a node of another cluster.
+    /// Members whose address was logged as being in use by a node of another cluster.
     displaced: BTreeSet<ReplicaId>,
     /// Whether connections from another cluster's nodes were logged.
     is_called: bool,

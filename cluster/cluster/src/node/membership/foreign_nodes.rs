@@ -15,10 +15,10 @@ impl Membership {
         self.others().into_iter().filter(|other| displaced.contains(&other.replica)).collect()
     }
 
-    /// Addresses of another cluster's nodes that treat this node as their member. Always empty if this node's cluster
-    /// has other nodes.
+    /// Addresses of another cluster's nodes that treat this node as a member of their cluster. Always empty if this
+    /// node's cluster has other nodes.
     pub(crate) fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
-        // The callers are unauthenticated, so their claim is believed only if no other node depends on this node.
+        // The foreign nodes are unauthenticated, so trust them only if no other node depends on this node.
         if !self.others().is_empty() {
             return BTreeSet::new();
         }

@@ -1,7 +1,7 @@
 //! Tracks how long a disk has been full, and how long it has had free space.
 //!
 //! A leader whose disk stays full hands over to a node with free space. It prefers a node whose disk has not been full
-//! recently, because a nearly full disk would soon fill up too.
+//! recently, because a disk that was recently full would soon fill up again.
 
 use std::time::Duration;
 

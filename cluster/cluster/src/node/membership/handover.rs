@@ -32,7 +32,7 @@ use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SuccessorRequirement {
     /// Any voter, preferably one that is not drained. Used by a stopping node, which must not promote a learner: if the
-    /// whole cluster is stopping, the learner would keep a vote that was meant to be temporary.
+    /// whole cluster is stopping, the learner's temporary promotion to voter would not be undone.
     Voter,
     /// Any node that is not drained.
     NotDrained,
@@ -70,9 +70,9 @@ impl Membership {
         self.transfer_lead(raft, wanted).await
     }
 
-    /// Transfers leadership of several cells concurrently, each as [`Self::hand_over_to`] does. A node whose disk hangs
-    /// never learns that a transfer succeeded, so in a sequence each transfer would wait for the previous transfer to
-    /// time out.
+    /// Transfers leadership of several cells concurrently, each as [`Self::hand_over_to`] does. Sequential transfers
+    /// would be slow: a node whose disk hangs never learns that a transfer succeeded, so each transfer would wait for
+    /// the previous one to time out.
     pub(super) async fn hand_over_all(&self, leads: &[(&Raft, SuccessorRequirement)]) -> Vec<Result<(), Refusal>> {
         let Ok(_guard) = timeout(HANDOVER_STEP_TIMEOUT, self.changing_voters.lock()).await else {
             return vec![Err(voters_are_changing()); leads.len()];
@@ -84,11 +84,12 @@ impl Membership {
         join_all(leads.iter().map(hand_over)).await
     }
 
-    /// Records a replica of the first cell as its preferred leader, and waits until that replica has flushed the entry.
+    /// Records a replica of the first cell as that cell's preferred leader, and waits until the replica has flushed the
+    /// log entry.
     ///
-    /// The wait shows that the replica can accept a leadership transfer. Recent heartbeats may be from before a
-    /// restart, and in openraft the target accepts a transfer only if its flushed log matches the leader's. A transfer
-    /// cannot be cancelled: if the target does not accept it, any node may win the election.
+    /// The wait proves that the replica can accept a leadership transfer. Recent heartbeats do not prove this, since
+    /// they may be from before a restart, and in openraft the target accepts a transfer only if its flushed log matches
+    /// the leader's. A transfer cannot be cancelled: if the target does not accept it, any node may win the election.
     pub(super) async fn record_preferred(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
         self.successor(raft, SuccessorRequirement::Is(replica))?;
         let before = raft.metrics().borrow_watched().last_log_index;
@@ -131,8 +132,8 @@ impl Membership {
         }
     }
 
-    /// Whether the node's disk is so much slower than another node's that, if it became leader, it would transfer
-    /// leadership again.
+    /// Whether the node's disk is so much slower than another node's that the node would give up the leadership again
+    /// if it were made leader.
     pub(crate) fn has_slow_disk(&self, replica: ReplicaId) -> bool {
         let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(self.own.replica, self.condition.get());

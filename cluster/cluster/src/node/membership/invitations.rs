@@ -1,4 +1,4 @@
-//! Invitations, each of which lets one new node join within an hour.
+//! Invitations to join the cluster. Each is valid for one new node, and expires after an hour.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,7 +20,8 @@ const PREFIX: &str = "twj.";
 /// Maximum length of a join token, which includes the CA certificate.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// The token with which a new node joins the cluster, passed to it in a file. Must be kept secret until it is used.
+/// The token with which a new node joins the cluster. The node reads it from a file. Must be kept secret until it is
+/// used.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The single-use secret that lets a node join.

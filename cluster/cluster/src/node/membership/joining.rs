@@ -1,8 +1,8 @@
 //! The join protocol, by which a new node becomes a member, and a member announces its current addresses.
 //!
-//! The new node knows the CA from its join token, so it sends its secret only to the right cluster. The invitation is
-//! then bound to the key that the node generated and saved. A node that crashes during the join can repeat its request
-//! and is admitted again, but no other node can use the invitation.
+//! The new node knows the CA from its join token, so it sends its secret only to the right cluster. On first use, the
+//! invitation is bound to the key that the node generated and saved. A node that crashes during the join can repeat its
+//! request and is admitted again, but no other node can use the invitation.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,11 +37,11 @@ pub struct JoinRequest {
     pub name: String,
     /// The node's random replica id.
     pub replica: ReplicaId,
-    /// The node's address for other nodes.
+    /// The address at which other nodes reach the node.
     pub peer: String,
     /// The address of the node's REST API.
     pub http: String,
-    /// The node's address for gateways.
+    /// The address at which gateways reach the node.
     pub quic: String,
     /// Whether the node has a state key, with which it encrypts stored secrets.
     pub seals: bool,
@@ -88,15 +88,16 @@ pub enum JoinAnswer {
     Later,
     /// The request is refused.
     Refused {
-        /// The reason and the remedy.
+        /// The reason for the refusal, and how to fix the problem.
         why: String,
     },
     /// The node is no longer a member. Sent only if the request sets [`encrypts`](JoinRequest::encrypts), because
     /// earlier releases do not know this variant.
     Removed {
-        /// The responding cluster's incarnation. The node ignores a removal by another incarnation.
+        /// The responding cluster's incarnation. The node ignores this response if the incarnation differs from its
+        /// own.
         life: ClusterIncarnation,
-        /// The reason and the remedy.
+        /// The reason for the removal, and what the operator should do.
         why: String,
     },
 }
@@ -168,7 +169,8 @@ impl JoinHandler {
         }
     }
 
-    /// The reason that a new node cannot store the cluster's data, if any: missing encryption, or an old state format.
+    /// Returns the reason why a new node cannot store the cluster's data, if any: the node lacks encryption, or
+    /// supports only an old state format.
     fn incompatibility(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
         if self.seals && !request.seals {
             return Some(
@@ -197,8 +199,8 @@ impl JoinHandler {
         (key, from): ([u8; 32], SocketAddr),
         request: JoinRequest,
     ) -> JoinAnswer {
-        // Every node that the peer contacts records the peer's address, because without a leader a changed address is
-        // not replicated through the registry.
+        // Record the peer's address even if this node is not the leader: while the cluster has no leader, a changed
+        // address cannot be replicated through the registry.
         membership.roster.note_peer_address(key, &request.peer);
         match membership.route.role() {
             NodeRole::Active => {}
@@ -334,7 +336,7 @@ mod tests {
 
     use super::*;
 
-    /// `JoinRequest` as the first releases with clusters define it.
+    /// `JoinRequest` as defined by the first releases that supported clusters.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Earlier {
         secret: Option<[u8; 32]>,

@@ -91,7 +91,8 @@ enum MembershipStep {
     Forget(BTreeSet<ReplicaId>),
     /// Delete the row of this replaced node: its replacement has caught up, and has taken over its vote, if any.
     Replaced(NodeId),
-    /// Transfer leadership first: this leader is leaving, or is being replaced after it came back online.
+    /// Transfer leadership first, because this leader is leaving the cluster, or is a node that was being replaced and
+    /// has come back online.
     TransferLeadership,
 }
 
@@ -116,7 +117,7 @@ impl MembershipStep {
     }
 }
 
-/// Picks the next step; `None` if the membership is as wanted, or the keeper must wait.
+/// Picks the next step; `None` if Raft's membership already matches the desired state, or the keeper must wait.
 fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<MembershipStep> {
     if raft.changes {
         return None;
@@ -201,7 +202,8 @@ fn spread_voters(due: &[&NodeRow], raft: &RaftMembers) -> Option<BTreeSet<Replic
 
     let mut swaps = Vec::new();
     for (from, stays) in [(one, other), (other, one)] {
-        // The remaining follower may become the next leader, so the swap must not slow down its commits either.
+        // The remaining follower may become the next leader, so the swap must not slow down commits under that leader
+        // either.
         let is_near = raft.distances.get(&stays.zone).is_some_and(|time| !is_slower(*time, Duration::ZERO));
         let is_dispensable = is_near || from.zone == *home || raft.preferred == Some(raft.me);
         for to in spares.iter().filter(|_| is_dispensable && raft.preferred != Some(from.replica)) {
@@ -259,7 +261,8 @@ impl Membership {
             }
 
             if !is_ready() {
-                // Only a leader sees which voters respond, so reset the offline times for each leadership.
+                // Only a leader sees which voters respond, so reset the offline times whenever this node is not the
+                // leader.
                 absences = VoterAbsences::default();
                 continue;
             }

@@ -16,8 +16,8 @@ pub(super) fn has_caught_up(lag_entries: u64, lag: Option<Duration>) -> bool {
     lag_entries <= CAUGHT_UP_ENTRIES && lag.is_some_and(|lag| lag <= CAUGHT_UP_WITHIN)
 }
 
-/// For each replica, the latest monotonic time such that the replica has all entries that its cell had committed by
-/// then.
+/// For each replica, the monotonic time up to which it is caught up: the replica has every entry that its cell had
+/// committed by that time.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaLags(Mutex<HashMap<(CellId, ReplicaId), ReplicaLag>>);
 

@@ -7,8 +7,8 @@
 //! |---|---|
 //! | a leader of its own lineage | the node participates in the cluster |
 //! | a later lineage | the node stops: its cluster was abandoned |
-//! | a leader of an older lineage, and was just recovered itself | the node stops: the old cluster is still running |
-//! | two nodes of an older lineage, and was just recovered itself | the node stops: those nodes may be a majority that is electing a leader |
+//! | a leader of an older lineage (applies only to a newly recovered node) | the node stops: the old cluster is still running |
+//! | two nodes of an older lineage (applies only to a newly recovered node) | the node stops: those nodes may be a majority that is electing a leader |
 //!
 //! **Invariant:** if the nodes of two lineages reach each other at their known addresses, only one lineage stands for
 //! election.
@@ -47,7 +47,7 @@ pub enum LineageMismatch {
          recovered directory, or stop the old nodes first if it is meant to replace that cluster"
     )]
     Earlier {
-        /// The node that leads that cluster.
+        /// The node that leads the old cluster.
         peer: String,
     },
     /// This node was recovered from a cluster that still has enough running nodes to elect a leader.
@@ -74,11 +74,13 @@ fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Optio
     (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
 }
 
-/// Collects the peer responses that affect the lineage check's verdict only after all peers have been asked.
+/// Collects the peer responses that are not decisive by themselves. They determine the lineage check's verdict once all
+/// peers have been asked.
 #[derive(Debug, Default)]
 struct LineageAnswers {
     later: Option<LineageMismatch>,
-    /// Addresses of running non-leaders of the cluster that this node was just recovered from.
+    /// Addresses of the old cluster's nodes that are running but not leading. Filled only if this node was just
+    /// recovered from that cluster.
     earlier: Vec<String>,
 }
 
@@ -93,7 +95,7 @@ impl LineageAnswers {
     ) -> Option<Result<(), LineageMismatch>> {
         match judge(own, is_recovered, peer, other) {
             // The verdict is not final yet: the later lineage may be only a backup that was restored at one member's
-            // address, and a leader of this node's lineage would override it.
+            // address. A response from a leader of this node's lineage would override the verdict.
             Some(Err(why @ LineageMismatch::Later { .. })) => self.later = Some(why),
             Some(verdict) => return Some(verdict),
             None if is_recovered && other.lineage < own => self.earlier.push(peer.to_owned()),
@@ -115,9 +117,9 @@ impl LineageAnswers {
     }
 }
 
-/// Checks this node's lineage against all nodes in the registry. If this node was just recovered, these are the nodes
-/// of the old cluster. Returns `true` if the result is final, and `false` if a node that did not respond must be asked
-/// again.
+/// Checks this node's lineage against all nodes in the registry. If this node was just recovered, the registry still
+/// lists the nodes of the old cluster. Returns `true` if the result is final, and `false` if a node that did not
+/// respond must be asked again.
 pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &CellDirectory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
@@ -148,9 +150,9 @@ pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &CellDirectory) 
 }
 
 impl Membership {
-    /// Enables this node's participation in Raft. The node acknowledges entries and votes once no peer reports that its
-    /// disk was rolled back. It stands for election once the lineage check has also passed. Unresponsive peers are
-    /// retried until they respond, since they may have continued without this node.
+    /// Enables this node's participation in Raft. The node acknowledges entries and votes once it has checked that no
+    /// peer reports its disk as rolled back. It stands for election once the lineage check has also passed.
+    /// Unresponsive peers are retried until they respond, since they may have continued without this node.
     pub(crate) async fn enable_voting(self: Arc<Self>, raft: Raft) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
         let mut stands = false;

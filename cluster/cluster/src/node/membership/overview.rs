@@ -28,7 +28,7 @@ pub enum NodeState {
     Standby,
     /// The node holds a replica, and does not vote.
     Learner,
-    /// The node does not vote and has not caught up, as just after it joined.
+    /// The node does not vote and has not caught up, for example because it has just joined.
     Joining,
     /// The node is a drained follower, which avoids leadership.
     Draining,
@@ -93,15 +93,15 @@ pub struct NodeView {
     pub zone: Option<String>,
     /// The address of the node's REST API.
     pub http: Option<String>,
-    /// The node's address for gateways.
+    /// The address at which gateways reach the node.
     pub quic: Option<String>,
-    /// The node's address for other nodes.
+    /// The address at which other nodes reach the node.
     pub peer: Option<String>,
     /// When the node started. Known only for the local node.
     pub started_at: Option<WallTime>,
     /// The node's Raft groups.
     pub groups: Vec<GroupView>,
-    /// A summary of the node's gateway sessions; `None` if the local node does not know them.
+    /// A summary of the node's gateway sessions; `None` if the local node has no information about these sessions.
     pub gateways: Option<GatewaysSummary>,
     /// The node's current state.
     pub state: NodeState,
@@ -132,7 +132,7 @@ pub struct GroupView {
     pub group: u32,
     /// The group's name, `cell-N`.
     pub name: String,
-    /// Whether the node leads the group, and has applied its barrier entry.
+    /// Whether the node leads the group, and has applied the barrier entry that opens its term.
     pub leader: bool,
     /// Raft term.
     pub term: u64,
@@ -149,8 +149,8 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// The active node's name.
     pub active: Option<String>,
-    /// How many of the voters that respond and have caught up can be lost before writes stop. Known only to the active
-    /// node.
+    /// The number of healthy voters that can fail without stopping writes. A healthy voter responds and has caught up.
+    /// Known only to the active node.
     pub losses_survived: Option<usize>,
 }
 
@@ -247,7 +247,8 @@ impl Membership {
                 peer: text(member.peer),
                 started_at: is_here.then_some(self.own.started_at),
                 groups: if leads || is_here { vec![group] } else { Vec::new() },
-                // With only one cell, the active node has all gateway sessions, so it knows that the others have none.
+                // With only one cell, the active node has all gateway sessions, so it knows that the other nodes have
+                // no sessions.
                 gateways: if is_here {
                     Some(gateways)
                 } else {

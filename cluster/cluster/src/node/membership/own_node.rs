@@ -34,8 +34,8 @@ pub(crate) struct LocalNodeInfo {
 }
 
 impl LocalNodeInfo {
-    /// Builds the member record that this node announces. `name` is its current name in the cluster, used unless one is
-    /// configured.
+    /// Builds the member record that this node announces. `name` is the node's current name in the cluster; a
+    /// configured name takes precedence.
     pub(super) fn member(&self, name: Option<String>) -> ClusterMember {
         let listens = || self.peers.as_ref().and_then(|peers| peers.local_addr().ok()).map(|addr| addr.to_string());
         let (http, quic) = self.reached_at.get().cloned().unzip();

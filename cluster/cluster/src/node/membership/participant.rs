@@ -1,4 +1,4 @@
-//! The state that the membership tasks of a node share.
+//! The state shared by a node's membership tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,14 +32,14 @@ pub(crate) struct Membership {
     pub(super) changing_voters: Mutex<()>,
     pub(super) lags: ReplicaLags,
     pub(super) condition: LocalDiskCondition,
-    /// How long this node has led the first cell without a commit; `None` until that time is long enough to count as a
+    /// How long this node has led the first cell without a commit; `None` unless that time is long enough to count as a
     /// stall.
     pub(crate) standstill: parking_lot::Mutex<Option<Duration>>,
     /// The stalled further cells that this node leads, each with its time without a commit.
     pub(crate) stalled_cells: parking_lot::Mutex<BTreeMap<CellId, Duration>>,
     /// The monotonic time of the last warning that this node leads but cannot commit.
     pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
-    /// Set to the reason when this node must stop, because the cluster continues without it.
+    /// The reason why this node must stop. Set once the node is no longer part of the cluster.
     pub(super) given_up: watch::Sender<Option<NodeStopReason>>,
     /// Caches the result of `copied`: the peer address of another running process with this node's key, if any.
     pub(super) original: OnceCell<Option<String>>,

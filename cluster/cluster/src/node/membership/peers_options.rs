@@ -26,7 +26,7 @@ pub struct PeersOptions {
     pub key: [u8; 32],
     /// The cluster's response when this node joined; `None` if the node founded the cluster.
     pub joined: Option<JoinedCluster>,
-    /// The files that this node gives to nodes that join.
+    /// Provides the shared files that this node sends to joining nodes.
     pub files: SharedFiles,
     /// Whether this node encrypts stored secrets with a state key. If so, nodes that join must too.
     pub seals: bool,

@@ -3,8 +3,8 @@
 //!
 //! Such a node lacks entries that it has acknowledged, so those entries may no longer be stored on a majority of nodes.
 //!
-//! **Invariant:** the node never acknowledges or votes under its old replica id again. It rejoins as a new replica,
-//! which takes over the old replica's vote in one change once it has caught up.
+//! **Invariant:** the node never acknowledges or votes under its old replica id again. It rejoins as a new replica.
+//! Once that replica has caught up, it replaces the old replica as a voter in a single membership change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::stop_reason::NodeStopReason;
 use crate::FIRST_CELL;
 use crate::limits::LINEAGE_ASK_INTERVAL;
 
-/// How long a just-acknowledged entry may take to appear in this node's Raft metrics.
+/// Timeout for a just-acknowledged entry to appear in this node's Raft metrics.
 const LOG_METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -43,8 +43,8 @@ impl Membership {
         let asked = others.iter().map(|other| timeout(PEER_CONNECT_TIMEOUT, group.ask_acknowledged(other.replica)));
         let answers = join_all(asked).await;
         let upto = answers.iter().flatten().flatten().copied().max().unwrap_or_default();
-        // Check the log only after the responses have arrived. By then the log must contain every entry that they
-        // report as acknowledged, unless the disk lost entries.
+        // Check the log only after the responses have arrived. By then the log must contain every entry that the
+        // responses report as acknowledged, unless the disk lost entries.
         let wait = raft.wait(Some(LOG_METRICS_TIMEOUT));
         let has_all = wait.log_index_at_least(Some(upto), "the log has all acknowledged entries");
         if upto > group.fence().map_or(0, |fence| fence.index) && has_all.await.is_err() {
@@ -54,8 +54,8 @@ impl Membership {
         Ok(answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))))
     }
 
-    /// Lets this node acknowledge entries, vote and stand for election in a further cell, once no peer reports that its
-    /// disk was rolled back. The cell's unresponsive voters are asked until they respond.
+    /// Lets this node acknowledge entries, vote and stand for election in a further cell, once it has checked that no
+    /// peer reports its disk as rolled back. The cell's unresponsive voters are retried until they respond.
     #[boxed_future]
     pub(crate) async fn enable_voting_in_further_cell(
         self: Arc<Self>,

@@ -27,7 +27,7 @@ pub(super) fn is_slow_compared_to(own: Duration, other: Duration) -> bool {
 /// The recent latencies of a node's log writes, in monotonic time.
 #[derive(Debug, Default)]
 pub(super) struct LogWriteLatencies {
-    /// The total number of writes at the last sample. `took` is their total duration.
+    /// The cumulative number of log writes at the time of the last sample. `took` is their total duration.
     rounds: u64,
     took: Duration,
     /// The sample time and mean write latency of each interval that had a write.
@@ -153,7 +153,7 @@ mod tests {
         first.pass(60, 8, SLOW);
         second.pass(60, 20, QUICK);
         assert!(first.hands_over_to(&second));
-        // As soon as the second node leads, its disk becomes slow, and the first node's becomes fast.
+        // As soon as the second node leads, its disk becomes slow, and the first node's disk becomes fast.
         let mut kept = 0;
         while !second.hands_over_to(&first) {
             first.pass(1, 20, QUICK);

@@ -15,7 +15,7 @@ pub enum NodeStopReason {
     /// The node was removed from the cluster, or replaced by another node.
     #[error("this node was removed from the cluster: {why}")]
     Removed {
-        /// The active node's explanation, with the remedy.
+        /// The active node's explanation, including what the operator should do.
         why: String,
     },
     /// The disk was rolled back, and lacks entries that the node has acknowledged. The node must rejoin.
@@ -40,7 +40,7 @@ pub enum NodeStopReason {
 }
 
 impl Membership {
-    /// Subscribes to the reason that this node must stop.
+    /// Returns a watch channel that receives the reason once this node must stop.
     pub(crate) fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.given_up.subscribe()
     }
@@ -52,7 +52,8 @@ impl Membership {
         self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
     }
 
-    /// Checks, once per run, whether another process responds with this node's key at the node's previous address.
+    /// Checks whether another process responds with this node's key at the node's previous address. The check runs once
+    /// per process, and its result is cached.
     pub(super) async fn copied(&self) -> Option<NodeStopReason> {
         let peer = self.original.get_or_init(|| self.find_original()).await.clone()?;
         Some(NodeStopReason::Copied { peer })

@@ -1,8 +1,8 @@
 //! The voters in Raft's membership.
 //!
-//! During a change (joint consensus) there are two sets of voters, and each needs its own majority: a voter of one set
-//! cannot stand in for a voter of the other. A change lasts until the new set alone is committed. A leader that fails
-//! before then leaves it unfinished.
+//! During a membership change (joint consensus) there are two sets of voters, and each needs its own majority: a voter
+//! of one set cannot stand in for a voter of the other. The change lasts until a membership with only the new set is
+//! committed. A leader that fails before then leaves the change unfinished.
 
 use std::collections::BTreeSet;
 

@@ -89,7 +89,8 @@ impl LeaderRoute {
                 Err(_) => tracing::debug!("timed out checking replication lag with the leader"),
             }
 
-            // Wait for only one interval, so that the leader is still polled while the replica catches up.
+            // Wait at most one check interval for the index to be applied, so that the leader is still polled while the
+            // replica catches up.
             let Some((asked_at, index)) = lacking else { continue };
             let whole = tokio::select! {
                 () = stop.cancelled() => return,

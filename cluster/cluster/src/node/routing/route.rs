@@ -85,8 +85,8 @@ impl LeaderRoute {
         self.role.subscribe()
     }
 
-    /// Opens a connection to another node's REST API, on behalf of the client at this address. `is_download` marks a
-    /// backup or an export.
+    /// Opens a connection to another node's REST API, on behalf of the client at the address `client`. `is_download` is
+    /// true for a backup or an export.
     pub(crate) async fn open_rest(
         &self,
         to: &ClusterMember,

@@ -52,7 +52,7 @@ pub struct CellMerger {
     tokens: BTreeMap<Bytes, Option<Bytes>>,
     /// Keys that one cell has deleted, and that may exist in another cell.
     contested: BTreeSet<(Family, Bytes)>,
-    /// Whether each cell's backup point, the moment whose state the backup captures, is fixed. From then on, the
+    /// True once every cell's backup point (the moment that the backup captures) has been fixed. From then on, the
     /// registry may be newer than the rows that arrive.
     has_points: bool,
 }
@@ -99,7 +99,7 @@ impl CellMerger {
         Ok(self.merged(from, row)?)
     }
 
-    /// Returns the site of a deleted row, if a site with that id now exists in another cell.
+    /// Returns the site that owned a deleted row, if a site with that id now exists in another cell.
     fn site_elsewhere(&self, from: CellId, row: &BackupRow) -> Result<Option<SiteId>, RecoveryError> {
         let row_type = RowType::of(row.family, &row.key)?;
         let site = match row_type.owner {

@@ -65,7 +65,7 @@ pub enum RecoveryError {
         /// The lineage that the row states.
         found: u64,
     },
-    /// The rows name a further cell, which a backup of a whole cluster never does.
+    /// The rows refer to a cell other than the first. A backup of a whole cluster never contains such rows.
     #[error("the data covers only one of several cells (Raft groups): use a backup of the whole cluster")]
     SeveralCells,
     /// For at least one cell that has sites, none of the given disks holds a replica.
@@ -129,7 +129,7 @@ pub struct LineageRecovery {
     floors: Vec<bool>,
     /// Sites that own any of the rows seen so far.
     sites_with_rows: BTreeSet<SiteId>,
-    /// Sites whose own site row was seen.
+    /// Sites whose `SiteRow` has been seen.
     sites: BTreeSet<SiteId>,
     /// The highest epoch of any deleted site, raised to the new lineage.
     site_epoch_floor: u64,

@@ -32,8 +32,8 @@ pub struct StoredCells {
     copies: BTreeMap<CellId, OfflineCellCopy>,
     /// For each site, the cell whose rows are used, and the site's row in that cell.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
-    /// The row type and number of each numbered row in the surviving registry. A site's rows that are keyed by any
-    /// other number are dropped, because the new cluster may assign that number again.
+    /// The row type and number of each numbered row in the surviving registry. A site's row whose key refers to a
+    /// number outside this set is dropped, because the new cluster may assign that number again.
     numbers: BTreeSet<(&'static str, u64)>,
     first: CellRow,
 }
@@ -226,8 +226,8 @@ fn sites(
             continue;
         }
 
-        // No cell has its own site row for this site. If the site was moving out of the first cell, that cell still has
-        // all of the site's other rows.
+        // No cell has a site row that places the site in that same cell. If the site was moving out of the first cell,
+        // the first cell still has all of the site's other rows.
         let coming = copies.get(&stub.cell).map(|copy| copy.incoming_site_row(&id)).transpose()?.flatten();
         let epoch = stub.epoch;
         sites.insert(id, (FIRST_CELL, SiteRow { epoch, ..coming.unwrap_or(stub) }));

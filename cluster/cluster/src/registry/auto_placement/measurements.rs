@@ -29,8 +29,8 @@ pub(crate) struct DistanceMeasurements {
 }
 
 impl DistanceMeasurements {
-    /// The further cells that are about as near to the site as the nearest further cell, within `NEW_SITE_MARGIN`,
-    /// according to the site's latest survey.
+    /// The further cells whose distance from the site is within `NEW_SITE_MARGIN` of the nearest further cell's
+    /// distance, according to the site's latest survey.
     pub(crate) fn near_cells(&self, site: &SiteId) -> Option<Vec<CellId>> {
         let sites = self.sites.lock();
         let further = sites.get(site)?.latest.as_ref()?.distances.iter().filter(|distance| distance.cell != FIRST_CELL);

@@ -1,7 +1,7 @@
 //! Detects gateways that are redirected to their cell's leader but never connect, for example because of a firewall.
 //!
-//! Such a site answers no survey. Instead, each node that redirects a gateway tells the leader, which thus learns which
-//! nodes the gateway can reach.
+//! The site of such a gateway cannot answer surveys. Instead, each node that redirects a gateway notifies the leader,
+//! which thus learns which nodes the gateway can reach.
 
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::CellId;

@@ -18,7 +18,7 @@ use crate::limits::{FIRST_SURVEY_ATTEMPTS, SURVEY_INTERVAL, SURVEY_TIMEOUT};
 use crate::registry::auto_placement::nearness::{CellRoundTrips, PlacementHistory, SurveyTrend, is_survey_due};
 use crate::registry::directory::moves::MoveRow;
 
-/// The cells at the time of a survey, shared by all sites that were surveyed at that time.
+/// Each cell's leader information at the time of a survey, shared by all sites that were surveyed at that time.
 type SurveyedCells = Arc<[(CellId, Option<CellLeaderInfo>)]>;
 
 /// A survey that has not been answered yet.

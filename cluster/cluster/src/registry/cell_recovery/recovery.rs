@@ -111,8 +111,8 @@ impl CellRecovery {
         })
     }
 
-    /// Assigns a recovered cell its sites, and then adds voters from the online nodes. Runs on the registry's leader.
-    /// Returns `true` if the cell's row has changed.
+    /// Reassigns the old group's sites to a recovered cell, and then adds voters from the online nodes. Runs on the
+    /// registry's leader. Returns `true` if the cell's row has changed.
     async fn complete(&self, row: &CellRow) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
         if row.follows.is_some() {

@@ -129,8 +129,8 @@ impl SurvivingCopy {
 
     /// Returns the number of spans by which the twins' counters are raised, and the span of the new version floors.
     fn spans(&self) -> Result<(u64, u64), RowRecoveryError> {
-        // Find the highest span in use. `highest_span` covers earlier recoveries of further cells, and the first cell's
-        // floors cover restores.
+        // Find the highest span in use. `highest_span` accounts for earlier recoveries of further cells, and the first
+        // cell's version floors account for restores.
         let mut top = self.registry.cluster()?.highest_span;
         for slot in (0..HOME_SLOTS).filter_map(HomeSlot::new) {
             let row: Option<HomeSlotRow> = self.registry.get(Family::HomeSlot, &home_slot::key(slot), "home slot")?;

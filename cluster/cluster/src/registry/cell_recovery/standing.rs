@@ -59,8 +59,8 @@ impl CellRecovery {
 pub(crate) struct CellStanding {
     pub(crate) replicas: Vec<(ClusterMember, Option<ReplicaStanding>)>,
     majority: usize,
-    /// Whether the voters in Raft's membership lack a majority. During a membership change, they include voters that
-    /// are no longer in the cell's row.
+    /// Whether the available voters lack a majority of Raft's own membership. During a membership change, that
+    /// membership includes voters that are no longer in the cell's row.
     lacks_raft_majority: bool,
     /// For a cell without a leader, the responding node with the most recent replica.
     pub(crate) survivor: Option<String>,
@@ -97,12 +97,12 @@ impl CellStanding {
 struct Candidate<'a, P> {
     name: &'a str,
     is_voter: bool,
-    /// `None` if the node did not report it, as nodes of 0.3.0 do not.
+    /// The replica's progress; `None` if the node did not report it. Nodes of release 0.3.0 never do.
     progress: Option<P>,
 }
 
-/// Chooses the most recent replica. If the progress of any is unknown, voters come first, since a learner may still be
-/// copying.
+/// Chooses the most recent replica. If any candidate's progress is unknown, prefers voters, since a learner may still
+/// be copying the cell's data.
 fn best_survivor<'a, P: Ord>(candidates: &[Candidate<'a, P>]) -> Option<&'a str> {
     let is_any_unknown = candidates.iter().any(|candidate| candidate.progress.is_none());
     let best = candidates.iter().max_by_key(|one| (is_any_unknown && one.is_voter, &one.progress, one.is_voter));
@@ -136,7 +136,8 @@ impl RegistryHandle {
             return Ok(standing);
         }
 
-        // A member that was not queried counts as present, so that a recovery is not advised when in doubt.
+        // A member that was not queried is assumed to be available, so that an uncertain result does not recommend a
+        // recovery.
         let copies = standing.copies();
         let may_vote = |member: &&ClusterMember| {
             copies.contains(&&*member.name) || !row.voters.contains(&member.replica) && !offline.contains(&member.name)

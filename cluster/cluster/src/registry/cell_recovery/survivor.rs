@@ -80,8 +80,8 @@ impl CellRecovery {
         ))
     }
 
-    /// Commits the valid rows of `old` to `group`, unless an earlier attempt has completed. Returns the span of the
-    /// group's floors.
+    /// Commits the valid rows of `old` to `group`, unless an earlier attempt has completed. Returns the level of the
+    /// group's version floors, in multiples of `LINEAGE_SPAN`.
     #[boxed_future]
     async fn fill(&self, group: &CellHandle, old: CellId) -> Result<u64, Refusal> {
         group.until_leading().await;

@@ -107,7 +107,7 @@ struct Controller {
     observer: Observer,
     is_levelling: bool,
     /// When the controller last began to move each site out of a cell. Used to delay retries, since a move that keeps
-    /// failing would keep its site closed.
+    /// failing would keep its site unavailable.
     sent: BTreeMap<(CellId, SiteId), Duration>,
     /// The last step that failed, and when.
     failure: Option<(String, Duration)>,

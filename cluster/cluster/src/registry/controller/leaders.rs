@@ -53,8 +53,8 @@ fn return_to_zone(cluster: &ClusterModel) -> Option<Transfer<'_>> {
 /// transfer. Each step leaves a shorter chain, so the process terminates.
 fn spread_further_cells(cluster: &ClusterModel) -> Option<Transfer<'_>> {
     let count = |node| cluster.led_by(node).count();
-    // A breadth-first search. Each entry has the number of cells that the chain's first node leads, and the chain's
-    // last node.
+    // A breadth-first search over chains of transfers. Each queue entry is a pair: the number of cells led by the
+    // chain's first node, and the chain's last node.
     let mut queue: VecDeque<_> = cluster.nodes.iter().map(|node| (count(node.replica), node.replica)).collect();
     let mut seen: BTreeSet<_> = queue.iter().copied().collect();
     while let Some((busiest, node)) = queue.pop_front() {

@@ -62,8 +62,8 @@ pub(super) struct CellLoad {
 pub(super) struct MovableSite {
     pub(super) id: SiteId,
     pub(super) twins: u64,
-    /// The further cells that are about as near to the site as its nearest further cell; `None` if no gateway has
-    /// measured the distances.
+    /// The further cells whose distance from the site is close to that of the nearest further cell; `None` if no
+    /// gateway has measured the distances.
     pub(super) near: Option<Vec<CellId>>,
 }
 
@@ -132,8 +132,8 @@ impl ClusterModel {
         self.node(replica).map_or(Fitness::Lost, |node| node.fitness)
     }
 
-    /// Whether `site` would keep the node capabilities that it uses if the node `to` became its leader. If `site` is
-    /// `None`, checks every site of the cell.
+    /// Whether `site` would keep the node capabilities that it uses if it were served by the node `to` instead of the
+    /// cell's current leader. If `site` is `None`, checks every site of the cell.
     pub(super) fn keeps_abilities(&self, cell: &CellModel, site: Option<&SiteId>, to: Option<ReplicaId>) -> bool {
         let uses_mqtt =
             cell.mqtt_sites.as_ref().is_none_or(|sites| site.map_or(!sites.is_empty(), |site| sites.contains(site)));
@@ -152,7 +152,7 @@ impl ClusterModel {
         self.further_cells().iter().filter(move |cell| cell.leader() == Some(node))
     }
 
-    /// Counts the further cells that a node will have replicas of once all replica moves have ended.
+    /// Counts the further cells that will have a replica on `node` once all replica moves have ended.
     pub(super) fn replica_count(&self, node: ReplicaId) -> usize {
         self.further_cells().iter().filter(|cell| cell.row.wanted_voters().contains(&node)).count()
     }

@@ -19,7 +19,7 @@ use crate::node::{NodeHandle, member_request};
 use crate::registry::directory::CellRow;
 use crate::{DiskView, run_blocking};
 
-/// The latest value of each key, and the time since which it has had that value.
+/// Tracks each key's latest value, and when the key took that value.
 struct Ages<K, V>(BTreeMap<K, (V, Duration)>);
 
 impl<K, V> Default for Ages<K, V> {
@@ -118,8 +118,8 @@ impl Observer {
     ) -> Result<Vec<NodeModel>, Refusal> {
         let rows = node.registry.node_table().nodes()?;
         let overview = node.first_cell().overview()?;
-        // Both lists are ordered by node number, and are paired by position because names may repeat during a node
-        // replacement.
+        // `rows` and `overview.nodes` are both ordered by node number. They are paired by position, because names may
+        // repeat during a node replacement.
         if overview.active.is_none() || rows != node.registry.node_table().nodes()? {
             return Err(twin_consensus::refusals::owner_changed());
         }

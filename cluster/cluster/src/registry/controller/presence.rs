@@ -48,7 +48,8 @@ impl Presence {
 }
 
 impl NodeHandle {
-    /// Updates each node's `Presence` from its disk reports, until this node stops.
+    /// Updates each node's `Presence` from the disk status that the node reports periodically. Runs until this node
+    /// stops.
     pub(crate) async fn watch_presence(self) {
         let Some(peers) = &self.peers else { return };
         let me = self.membership.own.replica;

@@ -51,7 +51,7 @@ fn replace_leaving(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<St
     let row = &cell.row;
     let is_current = |voter: &ReplicaId| cell.report.as_ref().is_some_and(|report| report.current.contains(voter));
     let leaving = row.voters.iter().copied().filter(|voter| cluster.fitness(*voter) == Fitness::Leaving);
-    // Replace a voter that is offline or lagging first, since the other replacements wait for it.
+    // Start with a voter that is offline or lagging, since the other voters cannot be replaced until that voter is.
     let Some(from) = leaving.min_by_key(is_current) else {
         return Ok(None);
     };

@@ -37,12 +37,13 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     }
     let cells = cluster.further_cells();
     let (_, cause) = needs(cluster).into_iter().find(|(needed, _)| *needed > cells.len() as u64)?;
-    // A cell keeps the zone of its first leader, so zones get cells in proportion to their nodes.
+    // A cell keeps the zone of its initial leader, so choose that leader such that each zone gets cells in proportion
+    // to its node count.
     let rank = |node: &&NodeModel| {
         let cells_in_zone = cells.iter().filter(|cell| cell.row.zone == node.zone).count();
         let nodes_in_zone = cluster.nodes.iter().filter(|other| other.zone == node.zone).count();
-        // The active node ranks last. Otherwise the first cell's leadership would move away from it before the other
-        // nodes have their cells.
+        // The active node ranks last among otherwise equal nodes. If it led the new cell, the first cell's leadership
+        // would move away from it before the other nodes each lead a cell.
         let is_active = cluster.cells.first().and_then(CellModel::leader) == Some(node.replica);
         let led = cluster.led_by(node.replica).count();
         (cells_in_zone / nodes_in_zone, led, is_active, cluster.replica_count(node.replica))
@@ -88,7 +89,8 @@ fn level(cluster: &ClusterModel, cells: &[Loaded<'_>]) -> Option<Step> {
     }
     pairs.sort_by_key(|(gap, ..)| Reverse(*gap));
     pairs.into_iter().find_map(|(gap, from, heavy, to)| {
-        // A site nearly as large as the gap would only reverse the imbalance.
+        // Moving a site with nearly as many twins as the difference between the two cells would only reverse the
+        // imbalance.
         let sites = heavy
             .movable
             .iter()

@@ -203,7 +203,7 @@ fn cells_are_added_for_nodes_and_twins_only_with_balancing_on() {
     assert!(settle(&mut cluster).unwrap_err().ends_with("for the number of twins"));
 }
 
-/// Builds four cells with these numbers of sites, each site with one twin.
+/// Builds a cluster of four cells. `counts` gives each cell's number of sites, and each site has one twin.
 fn with_sites(counts: [u64; 4], near: Option<&[u32]>) -> ClusterModel {
     let mut cluster = ClusterModel { balances: true, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3], [3, 1, 2]]) };
     let near = near.map(|cells| cells.iter().copied().map(CellId::new).collect());

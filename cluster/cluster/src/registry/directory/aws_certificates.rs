@@ -123,7 +123,8 @@ impl AwsClients<'_> {
         Ok(home.is_some_and(is_its) && !self.directory.device_credentials(thing)?.is_disabled)
     }
 
-    /// The only existing thing that a certificate names; `None` if it names none or several, or covers its whole site.
+    /// Returns the certificate's thing if exactly one of the things that it lists exists. Returns `None` if none or
+    /// several exist, or if the certificate covers its whole site.
     ///
     /// If `named` is one of the certificate's existing things, it is returned even if there are several.
     pub(crate) fn only_thing(self, sha256: &[u8; 32], named: Option<&TwinId>) -> Result<Option<TwinId>, Refusal> {

@@ -2,10 +2,10 @@
 //! can resume them on any node.
 //!
 //! A session stores its expiry, which is extended while the client is connected. So no write is needed when a
-//! connection breaks, or a node dies. A periodic sweep deletes expired sessions, and those whose certificate was
-//! removed other than by [`AwsClients::revoke_aws_certificate`].
+//! connection breaks, or a node dies. A periodic sweep deletes expired sessions, and sessions whose certificate was
+//! removed without a call to [`AwsClients::revoke_aws_certificate`].
 //!
-//! No session resumes while the leader runs a release that predates these rows.
+//! Sessions cannot be resumed while the leader runs a release that predates persistent sessions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
 //! Further cells in the registry: their rows, the sites placed in them, and the twin ids that those sites have claimed.
 //!
-//! **Invariant:** an id that was claimed stays claimed, by one site at a time. If a stale replica of the registry has
-//! an outdated claim, it routes requests to a cell that knows that the claim is void.
+//! **Invariant:** an id that was claimed stays claimed, by one site at a time. A stale replica of the registry may
+//! route a request by an outdated claim, but the receiving cell knows that the claim is void.
 
 use std::sync::atomic::Ordering;
 
@@ -173,7 +173,7 @@ impl CellDirectory {
         writing.commit(vec![Self::cluster_change(&cluster)]).await
     }
 
-    /// A site's row in this group, even if it is only a stub that names another cell.
+    /// A site's row in this Raft group, even if the row is only a stub that points to the site's actual cell.
     pub(crate) fn placed(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
         self.get(Family::Site, &site_family::key(site), "site")
     }
@@ -216,8 +216,8 @@ impl CellDirectory {
         (lead.term << 32) | (self.claims_numbered.fetch_add(1, Ordering::Relaxed) & u64::from(u32::MAX))
     }
 
-    /// Commits claims in one log entry. Fails if the leadership `lead`, under which the ids were found to be free, has
-    /// ended.
+    /// Commits claims in one log entry. `lead` is the leadership under which the ids were found to be free; fails if it
+    /// has ended.
     pub(crate) async fn commit_claims(
         &self,
         lead: &LeaderHandle,

@@ -32,8 +32,8 @@ record! {
     /// A device's stored credentials.
     #[derive(Clone, PartialEq)]
     pub struct DeviceCertificateRow {
-        /// The SHA-256 of the device certificate's SubjectPublicKeyInfo; zeros if the device has no certificate
-        /// identified this way.
+        /// The SHA-256 of the device certificate's SubjectPublicKeyInfo; all zeros if no certificate is registered by
+        /// its public key.
         pub sha256: [u8; 32],
         /// The twin's incarnation at registration. Earlier releases accept the credentials only for this incarnation.
         pub incarnation: Incarnation,
@@ -113,8 +113,8 @@ impl CellDirectory {
         row.map(|row| decode_twin(RowKind::Home, &row)).transpose().map_err(unreadable)
     }
 
-    /// Returns a page of the credentials of devices that have no twin, but whose ids `site` has claimed. Also returns
-    /// the key after which the next page begins.
+    /// Returns one page of stored credentials, for devices whose ids `site` has claimed but that have no twin. Also
+    /// returns the key after which the next page begins.
     pub(crate) fn credentials_without_twins(
         &self,
         site: &SiteId,

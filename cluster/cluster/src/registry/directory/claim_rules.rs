@@ -19,7 +19,8 @@ use super::moves::MoveRow;
 use super::rows::SiteRow;
 use crate::FIRST_CELL;
 
-/// The cell that must confirm that it has no twin with an id, before the id is granted to another site.
+/// The cell that must free a twin id before the id is granted to another site. The cell frees the id by confirming that
+/// it has no such twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FreeingCell {
     pub(crate) cell: CellId,
@@ -28,8 +29,8 @@ pub(crate) struct FreeingCell {
     pub(crate) void_up_to: Option<u64>,
 }
 
-/// Whether the claim belongs to an earlier, deleted site with the same site id. If so, the twin id has passed to the
-/// first cell.
+/// Whether the claim belongs to an earlier, deleted site with the same site id. If so, the claimed twin id now belongs
+/// to the first cell.
 pub(crate) fn is_of_earlier_site(claim: &ClaimRow, site: &SiteRow) -> bool {
     claim.number < site.claims_from
 }
@@ -38,8 +39,8 @@ pub(crate) fn is_of_earlier_site(claim: &ClaimRow, site: &SiteRow) -> bool {
 /// in that registry, and `own` is the site's row in the cell.
 ///
 /// The twin's home slot makes the final check, since it records which of this site's claims are void. But the slot has
-/// no record of an earlier site with the same id, whose claims look valid in a registry that is older than `own`. A new
-/// leader may have such a stale registry.
+/// no record of a deleted site that had the same site id. That site's claims still look valid in a registry replica
+/// that is older than `own`, and a new leader's replica may be that stale.
 pub(crate) fn further_may_make(
     claim: &ClaimRow,
     site: &SiteId,
@@ -94,8 +95,8 @@ pub(crate) fn settled_epoch(placed: Option<&SiteRow>, latest_move: Option<&MoveR
     placed.filter(|_| !latest_move.is_some_and(MoveRow::is_under_way)).map(|row| row.epoch)
 }
 
-/// Whether an id that a further cell has freed may pass to another site. Compares two values of the [`settled_epoch`]
-/// of the site that holds the id: `asked_at`, from before the cell was asked to free it, and `now`.
+/// Whether a twin id that a further cell has freed may be granted to another site. `asked_at` and `now` are the
+/// [`settled_epoch`] of the site that holds the id, before the cell was asked to free the id and at present.
 ///
 /// If the site moved in between, the cell's response proves nothing: the home slots in the site's new cell may not have
 /// voided the claim, so that cell could still create the twin. The cell that was asked may also not know that the id

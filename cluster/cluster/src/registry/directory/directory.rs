@@ -187,10 +187,11 @@ impl CellDirectory {
         }
     }
 
-    /// A site of this cell, as applied locally. Returns a retryable refusal if another cell has the site.
+    /// Reads the row of a site of this cell, as applied locally. Returns a retryable refusal if the site is in another
+    /// cell.
     pub(crate) fn site(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
-        // A site move commits the site's row together with the move's mark. If that commit lands between the reads
-        // below, the old row would pass `check_here`, so retry if the mark has changed.
+        // A site move commits the site's row together with this cell's `MarkRow` for the move. If that commit lands
+        // between the reads below, the old row would pass `check_here`, so retry if the mark has changed.
         let mark = || if self.registry().has_further_cells() { self.mark(site) } else { Ok(None) };
         loop {
             let before = mark()?;

@@ -28,7 +28,7 @@ pub(crate) enum MoveStep {
 /// The party that chose a site's cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacedBy {
-    /// Not chosen yet: automatic placement decides once it has measurements.
+    /// No cell has been chosen deliberately yet: automatic placement decides once it has measurements.
     #[default]
     Default,
     /// Automatic placement, which keeps evaluating the site.
@@ -105,7 +105,7 @@ impl MoveRow {
     }
 }
 
-/// A cell's state for a site that has moved, or is moving.
+/// A cell's local state of a site that has moved, or is moving, to or from that cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SiteMoveMark {
     /// The cell owns the site.
@@ -126,7 +126,7 @@ record! {
     pub(crate) struct MarkRow {
         /// Number of the move.
         pub number: u64,
-        /// The cell's state for the site in that move.
+        /// The site's state in this cell during that move.
         pub mark: SiteMoveMark,
         /// The highest epoch at which the site left this cell. A registry row that places the site in this cell is
         /// stale if its epoch is no higher than this.
@@ -134,11 +134,11 @@ record! {
     }
 }
 
-/// A request for a move that has already ended in this cell, or never involved it.
+/// The error for a request about a move that has already ended in this cell, or that never involved this cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StaleMoveRequest;
 
-/// The new value of a move's mark; `Ok(None)` if the mark is unchanged.
+/// The result of a mark's state transition: the new `MarkRow`, or `Ok(None)` if the mark is unchanged.
 pub(crate) type MoveMarkUpdate = Result<Option<MarkRow>, StaleMoveRequest>;
 
 impl MarkRow {

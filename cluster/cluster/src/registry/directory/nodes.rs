@@ -105,11 +105,11 @@ impl NodeTable<'_> {
         Ok([RowChange::delete(Family::Node, node_family::key(node))].into_iter().chain(replacements).collect())
     }
 
-    /// Updates the leader's own row with its name, key and addresses. In a new lineage, also gives the cluster a new
-    /// incarnation, and removes all other nodes.
+    /// Updates the leader's own row with its name, key and addresses. After a restore or recovery (a new lineage), also
+    /// gives the cluster a new incarnation, and removes all other nodes.
     ///
-    /// **Invariants:** a restored or recovered cluster has a different incarnation from its origin before any other
-    /// node can reach it. No two nodes share a name, except a node and its replacement.
+    /// **Invariants:** a restored or recovered cluster has a different incarnation from the original cluster before any
+    /// other node can reach it. No two nodes share a name, except a node and its replacement.
     pub(crate) async fn settle(
         self,
         me: &ClusterMember,
@@ -143,7 +143,8 @@ impl NodeTable<'_> {
         };
         let id = *id;
 
-        // The REST and gateway addresses are empty until the node listens, so keep the stored ones.
+        // The REST and gateway addresses are empty until the node is listening, so keep the stored addresses until
+        // then.
         let or_before = |now: &String, before: &String| if now.is_empty() { before.clone() } else { now.clone() };
         let name = if needs_new_incarnation { me.name.clone() } else { own.name_when_given(&me.name, &nodes) };
         if name != me.name {
@@ -213,8 +214,9 @@ fn is_founder_among(nodes: &[NodeRow], key: &[u8; 32]) -> bool {
         && nodes.iter().any(|row| row.replica == FOUNDING_REPLICA && row.key == *key)
 }
 
-/// Whether a stopped node's storage belongs to a cluster that was not founded by the node with `key`: that node either
-/// joined the cluster, or is not a member. `false` for restored or recovered storage, from which any node may start.
+/// Whether a stopped node's storage belongs to a cluster that was not founded by the node with `key`, because that node
+/// either joined later, or is not a member. Returns `false` for restored or recovered storage, from which any node may
+/// start.
 pub fn is_storage_of_non_founder(storage: &Storage, key: &[u8; 32]) -> bool {
     let Ok(reader) = storage.reader().group(FIRST_CELL) else { return false };
     let cluster = reader.get(Family::Cluster, &cluster_family::key()).ok().flatten();

@@ -34,7 +34,7 @@ pub(crate) fn twin_row_types() -> impl Iterator<Item = &'static RowType> {
     RowType::ALL.iter().filter(|row_type| matches!(row_type.owner, RowOwner::Twin | RowOwner::Device))
 }
 
-/// The twins whose grains depend on any of `rows`, which belong to a site.
+/// The twins whose grains depend on any of `rows`. All of `rows` belong to a site.
 pub(crate) fn twins_of_rows(rows: &[RowChange]) -> Result<Vec<TwinId>, Refusal> {
     let mut twins = Vec::new();
     for row in rows {

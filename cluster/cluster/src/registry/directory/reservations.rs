@@ -1,4 +1,4 @@
-//! Twin ids that belong to a site although they have no twin: the ids of the site's deleted MQTT devices (see
+//! Twin ids that are reserved for a site although no such twin exists: the ids of the site's deleted MQTT devices (see
 //! [`twin_core::reservation`]), and the ids on its enrolment list.
 //!
 //! **Invariant:** a reservation exists only in the cell that holds the id. The reservation is the device's credentials
@@ -28,7 +28,7 @@ impl CellDirectory {
         }
     }
 
-    /// Whether an id without a twin is reserved for a site other than `site`.
+    /// Whether a twin id that currently has no twin is reserved for a site other than `site`.
     pub(crate) fn is_reserved_against(
         &self,
         device: &TwinId,

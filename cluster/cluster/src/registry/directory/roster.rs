@@ -23,12 +23,12 @@ pub struct JoinedCluster {
     pub members: Vec<ClusterMember>,
 }
 
-/// The cluster's members. They come from the local registry, or from the active node's last response if that is newer.
+/// The cluster's members, taken from the local registry, or from the active node's last response if that is newer.
 ///
-/// **Invariant:** a node that has joined knows at least the members at the time it joined. The first rows that it
-/// receives may date from when the founder was alone and had no key or peer address. With only those rows, the node
-/// would refuse connections from the leader, and never get the newer rows. The same applies to a member that was
-/// offline while the current leader joined.
+/// **Invariant:** a node that has joined knows at least the nodes that were members when it joined. The first rows that
+/// it receives may date from when the founder was alone and had no key or peer address. With only those rows, the node
+/// would refuse connections from the leader, and never get the newer rows. The same problem would affect a member that
+/// was offline while the current leader joined.
 pub(crate) struct MemberRoster {
     directory: Arc<CellDirectory>,
     /// The active node's last response to this node's join request or announcement.

@@ -23,15 +23,15 @@ record! {
     pub struct ClusterRow {
         /// The cluster's id: 16 random bytes in hexadecimal, generated at the first start.
         pub cluster_id: String,
-        /// Product key that credentials of this cluster carry.
+        /// The product key that is included in this cluster's gateway credentials.
         pub product_key: String,
         /// The SHA-256 of the last token imported from a data directory, so that it is not imported twice.
         pub handed_over: Option<[u8; 32]> = None,
         /// The highest epoch of any deleted site. A new site's epoch starts above it, so that the owners of a recreated
         /// site rank above the owners of the deleted site.
         pub site_epoch_floor: u64 = 0,
-        /// The idempotency keys that have created tokens. They are not stored with the tokens, since a retry must not
-        /// recreate a revoked token.
+        /// The idempotency keys of past token creation requests. They are not stored with the tokens, since a retry
+        /// must not recreate a revoked token.
         pub token_keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The cluster's current random [incarnation](twin_consensus::peers::wire::ClusterIncarnation).
         pub life: [u8; 16] = [0; 16],
@@ -152,9 +152,9 @@ record! {
         pub name: String = String::new(),
         /// The replicas of a further cell, which all vote. The first of the initial voters founds the Raft group.
         pub voters: Vec<ReplicaId> = Vec::new(),
-        /// Whether `voters` has changed since the group was created. If so, no voter may found the group.
+        /// Whether `voters` has changed since the group was created. If so, no voter may initialize the Raft group.
         pub has_other_voters: bool = false,
-        /// The [zone](crate::node::zones) in which a further cell's leader should be; empty for any.
+        /// The [zone](crate::node::zones) in which a further cell's leader should be; empty if any zone is acceptable.
         pub zone: String = String::new(),
         /// The recovery in progress, if any: the group is abandoned, and one node's replica is being copied into a new
         /// group.
@@ -162,7 +162,8 @@ record! {
         /// The old group from which this group was recovered. Set until all site rows are reassigned from the old
         /// group.
         pub follows: Option<CellId> = None,
-        /// The zone that all replicas must stay within; empty for any. Needs the feature `cell-within`.
+        /// The zone that all replicas must stay within; empty if they are not restricted. Needs the feature
+        /// `cell-within`.
         pub within: String = String::new(),
         /// During a replica move, `voters` has four entries, of which the last is the move's target. This field names
         /// the voter that will be removed: the old replica, or the target if the move is withdrawn.
@@ -230,7 +231,7 @@ record! {
         /// Whether the site is being deleted, with all of its data. It accepts no new work, and this row is deleted
         /// last.
         pub deleting: bool = false,
-        /// Idempotency keys of the site's changes.
+        /// The idempotency keys of the requests that changed this site.
         pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The mode and holder of the site's uplink.
         pub uplink: UplinkRow = UplinkRow::default(),

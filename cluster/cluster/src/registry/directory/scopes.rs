@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The permissions of a token at a node. Each scope includes those before it, except that `Read` and `Steer` do not
-/// include `Report`.
+/// The permissions of a token at a node. Each scope includes the scopes declared before it, except that `Read` and
+/// `Steer` do not include `Report`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TokenScope {

@@ -18,8 +18,8 @@ pub(crate) struct SealedSites {
     is_any: AtomicBool,
     /// The sealed sites, each with the time at which this leader first saw the seal.
     sites: RwLock<HashMap<SiteId, Instant>>,
-    /// For each site that is moving to this cell: the latest move's number, and when that move first caused a request
-    /// to be refused.
+    /// For each site that is moving to this cell: the number of its latest move, and when this cell first refused a
+    /// request because of that move.
     arrivals: Mutex<HashMap<SiteId, (u64, Instant)>>,
 }
 
@@ -60,8 +60,8 @@ impl SealedSites {
     }
 }
 
-/// The refusal for a site that a move has kept closed since the time `since`. The site stays closed however long the
-/// move takes, because only the registry knows whether the other cell owns it by now.
+/// The refusal for a site that has been unavailable since `since` because of a move. The site stays unavailable however
+/// long the move takes, because only the registry knows whether the other cell owns it by now.
 fn closed_since(site: &SiteId, since: Instant) -> Refusal {
     if since.elapsed() < MOVE_SLOW_AFTER {
         return moves(site);

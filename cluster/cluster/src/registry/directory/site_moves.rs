@@ -26,7 +26,7 @@ use crate::rows::{decode, encode};
 pub(crate) enum MoveRequestOutcome {
     /// The site is already in that cell, and stays.
     Stays,
-    /// The site is moving to that cell, or its move away from the cell is being cancelled.
+    /// The site is moving to the requested cell, or its move away from that cell is being cancelled.
     UnderWay,
 }
 
@@ -176,8 +176,8 @@ impl CellDirectory {
     /// The reason why the cell must refuse commands for a twin now, if any. `site` is the twin's site, if the twin
     /// exists.
     ///
-    /// **Invariant:** a cell never reports a twin as missing if another cell may have it, because a gateway would
-    /// permanently give up on its message.
+    /// **Invariant:** a cell never reports a twin as missing if another cell may have it, because a gateway would then
+    /// permanently give up its message for that twin.
     pub(crate) fn closed_to(&self, twin: &TwinId, site: Option<&SiteId>) -> Option<Refusal> {
         if let Some(site) = site {
             return self.sealed.check(site).err().map(|refusal| without_site_name(refusal, site));
@@ -349,8 +349,8 @@ impl CellDirectory {
 
 /// Operations that the source and target cells of a move carry out.
 impl CellDirectory {
-    /// Opens a site that has arrived from another cell, by committing the last of its rows. `gone` is the row change
-    /// that deletes the staged part that held those rows.
+    /// Opens a site that has arrived from another cell, by committing its last batch of rows. `gone` is the row change
+    /// that deletes the staged copy of that batch.
     pub(crate) async fn open_moved(
         &self,
         lead: &LeaderHandle,

@@ -23,7 +23,7 @@ pub(crate) struct SiteRowPage {
 
 /// Caches the number of sites, so that creating a site needs no scan. Accessed only under the write lock.
 ///
-/// **Invariant:** the count is valid only for the leadership that computed it, and is removed while a change is in
+/// **Invariant:** the count is valid only for the leadership that computed it, and is cleared while a change is in
 /// flight. This is because another leader, or a change whose outcome is unknown, may have created or deleted sites.
 #[derive(Default)]
 pub(super) struct SiteCount(Mutex<Option<(LeaderEpoch, usize)>>);
@@ -109,7 +109,7 @@ impl CellDirectory {
         Ok(())
     }
 
-    /// Returns the number of sites, and scans them only if no count is cached for this leadership.
+    /// Returns the number of sites. Scans the site rows only if no count is cached for this leadership.
     fn number_of_sites(&self, lead: &LeaderHandle) -> Result<usize, Refusal> {
         if let Some(sites) = self.site_count.known(lead) {
             return Ok(sites);

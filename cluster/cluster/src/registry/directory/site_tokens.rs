@@ -1,15 +1,15 @@
 //! Tokens that are limited to one site, such as a store manager's.
 //!
-//! **Invariant:** a release that predates site tokens never accepts them. It would ignore the site in the row, and
-//! grant the scope for all sites. So a prefix is added to the token's text before hashing, and that release cannot
-//! match any text to the stored hash.
+//! **Invariant:** a release that predates site tokens never accepts them. Such a release would ignore the site in the
+//! row, and grant the scope for all sites. So a prefix is added to the token's text before hashing, and that release
+//! cannot match any text to the stored hash.
 //!
 //! **Invariant:** a token does not outlive its site. The token is refused once the registry knows that the site is
 //! being deleted. Its row is deleted in the same log entry as the site's row, so a later site with that id does not
 //! inherit it.
 //!
-//! An earlier release counts site tokens towards its limit of 256 tokens, and sees only the first 256, even when it
-//! checks whether the last `operate` token is being revoked. If that release deletes a site, the site's tokens stay
+//! An earlier release counts site tokens towards its limit of 256 tokens. It reads only the first 256 tokens, even when
+//! it checks whether the last `operate` token is being revoked. If that release deletes a site, the site's tokens stay
 //! valid for a new site with that id.
 
 use parking_lot::Mutex;

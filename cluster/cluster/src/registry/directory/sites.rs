@@ -12,8 +12,8 @@ pub enum EnrolmentPolicy {
     Registered,
     /// Any device: the first attach registers it.
     Open,
-    /// Devices that were registered over REST, and those whose ids are on the site's list: their first attach registers
-    /// them.
+    /// Devices that were registered over REST, and devices whose ids are on the site's list. A listed device is
+    /// registered by its first attach.
     List,
 }
 

@@ -50,8 +50,8 @@ impl TokenCache {
                 kept.applied = before;
                 kept.rows.clear();
             }
-            // Cache the row only if no other reader has advanced the cache to a later entry, at which the row may be
-            // stale.
+            // Cache the row only if no other reader has advanced the cache to a later log entry, since that entry may
+            // have changed the row.
             if kept.applied == before {
                 kept.rows.insert(name.clone(), row.clone());
             }

@@ -65,7 +65,7 @@ record! {
         pub policy: Option<PolicyRow> = None,
         /// For a console token, the admin token that it was derived from and expires with; otherwise `None`.
         pub parent: Option<ParentToken> = None,
-        /// The only site that the token may access; `None` for all.
+        /// The only site that the token may access; `None` if the token is not limited to a single site.
         pub site: Option<SiteId> = None,
         /// A condition on sites. If set, the token may access only the matching sites.
         pub group: Option<String> = None,
@@ -95,7 +95,7 @@ pub struct TokenView {
     pub policy_site: Option<SiteId>,
     /// For a console token, the admin token that it was derived from and expires with; otherwise `None`.
     pub console_of: Option<TokenName>,
-    /// The only site that the token may access; `None` for all.
+    /// The only site that the token may access; `None` if the token is not limited to a single site.
     pub site: Option<SiteId>,
     /// A condition on sites. If set, the token may access only the matching sites.
     pub group: Option<String>,
@@ -112,8 +112,8 @@ pub struct TokenRequest {
     pub lives_for: Option<Duration>,
     /// Makes the token the policy of an Azure back office, whose new devices belong to this site.
     pub policy_site: Option<SiteId>,
-    /// The only site that the token may access; `None` for all. Not allowed for a policy, or with
-    /// [`TokenScope::Operate`].
+    /// The only site that the token may access; `None` if the token is not limited to a single site. Not allowed for a
+    /// policy, or with [`TokenScope::Operate`].
     pub site: Option<SiteId>,
     /// A condition on sites, as an alternative to `site`. If set, the token may access only the matching sites.
     pub group: Option<String>,
@@ -135,7 +135,7 @@ pub struct AuthenticatedAdmin {
     pub name: TokenName,
     /// The permissions of the caller's token.
     pub scope: TokenScope,
-    /// The only site that the token may access; `None` for all.
+    /// The only site that the token may access; `None` if the token is not limited to a single site.
     pub site: Option<SiteId>,
     /// A condition on sites. If set, the token may access only the matching sites.
     pub group: Option<String>,

@@ -183,8 +183,8 @@ impl Fleet {
             }
             AcceptPlan::Reserve(key) => {
                 self.context.require(ClusterFeature::BOX_ENROLMENT).await?;
-                // Unless the feature `templates` is in use, the site's cell may be led by a release that lacks
-                // `ReserveReturning`.
+                // Unless the feature `templates` is in use, the leader of the site's cell may run a release that does
+                // not support `ReserveReturning`.
                 let has_templates =
                     self.context.cell.node.registry.node_table().is_in_use(ClusterFeature::TEMPLATES)?;
                 let is_returning = has_templates

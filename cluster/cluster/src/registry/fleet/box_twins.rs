@@ -4,8 +4,9 @@
 //! or delete it. The protection begins when the gateway is added, and lasts as long as the gateway's row exists, even
 //! after the gateway is removed.
 //!
-//! The twin is recognised by its id, not by a stored flag. That needs no new row format, and covers gateways that were
-//! added earlier. If the id is taken, accepting the box is refused. Nodes of earlier releases enforce none of this.
+//! The twin is recognised by its id, not by a stored flag. That needs no new row format, and also protects gateways
+//! that were added by earlier releases. A box cannot be accepted if a twin with that id already exists, unless
+//! `replaces` is set. Nodes of earlier releases enforce none of this.
 
 use twin_core::command::TwinCommand;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -28,8 +29,8 @@ impl CellHandle {
         let Some((site, sender)) = restricted_caller(command) else { return Ok(()) };
         match self.box_of(twin)? {
             Some(owner) if sender == Some(&owner) => Ok(()),
-            // Refuse another gateway with `OtherSite`: it is the only permanent refusal after which released gateways
-            // back off.
+            // Refuse another gateway with `OtherSite`: it is the only permanent refusal after which gateways of
+            // existing releases back off.
             Some(owner) if sender.is_some() => Err(Refusal::OtherSite { site: owner.site }),
             Some(owner) if owner.site == *site => {
                 let message = format!(
@@ -39,15 +40,15 @@ impl CellHandle {
                 Err(violation("box-twin", "", message))
             }
             // Another site must not create a twin with this id before the box's twin exists. That site's other commands
-            // are let through and find no twin, as for any id that belongs to a different site.
+            // are allowed, and find no twin, as they would for any twin that belongs to a different site.
             Some(owner) if command.names_site().is_some() => Err(Refusal::OtherSite { site: owner.site }),
             _ => Ok(()),
         }
     }
 }
 
-/// The caller's site, and its gateway if any, for a command that is restricted on a box's twin; `None` for other
-/// commands. A site's tokens may read the twin, and use its alarms and reminders.
+/// If `command` is restricted on a box's twin, returns the caller's site, and its gateway if any. Returns `None` for
+/// other commands: a site's tokens may read the twin, and use its alarms and reminders.
 fn restricted_caller(command: &TwinCommand) -> Option<(&SiteId, Option<&GatewayId>)> {
     match command.bare() {
         TwinCommand::InSite { command, .. } if command.is_read() || matches!(**command, TwinCommand::Hook(_)) => None,

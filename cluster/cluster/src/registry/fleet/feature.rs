@@ -15,8 +15,8 @@ use super::waiting::WaitingList;
 use crate::FIRST_CELL;
 use crate::feature::{Feature, FeatureContext, async_trait};
 
-/// The boxes of a cluster, as seen from one cell. Invitations and serial numbers are handled on the first cell's
-/// leader.
+/// The handle for managing the cluster's boxes, bound to one cell. Invitations and serial numbers are handled on the
+/// first cell's leader.
 pub struct Fleet {
     pub(super) context: FeatureContext,
     pub(super) state: Arc<FleetState>,
@@ -40,8 +40,8 @@ twin_core::requests! {
     /// A request to a cell's leader.
     #[derive(Deserialize, Serialize)]
     pub enum FleetRequest -> FleetResponse, mod fleet_request {
-        /// Asks the first cell to decide on the enrolment of a box that has proven its key. `peer` is the box's
-        /// address.
+        /// Asks the first cell to decide on the enrolment of a box that has proven that it holds its key. `peer` is the
+        /// box's address.
         Enrol { request: Box<fleet::Enrol>, peer: String } -> EnrolAnswer { Enrol(answer) => answer },
         /// Asks the site's cell whether the gateway exists.
         Exists(GatewayId) -> bool { Exists(exists) => exists },
@@ -116,7 +116,8 @@ impl Fleet {
 mod tests {
     use super::*;
 
-    /// The named fields must keep the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// The named fields must stay in the same order as the fields of the tuple variants that earlier releases send,
+    /// such as the build at commit 645a0f67.
     #[test]
     fn named_fields_are_encoded_like_the_released_tuples() {
         let gateway = || GatewayId { site: SiteId::default_site(), name: "box".parse().unwrap() };

@@ -24,7 +24,7 @@ pub(super) enum Verdict {
     /// The box is refused, and not added to the waiting list.
     Uninvited,
     Wait(WaitReason),
-    /// Bind the serial number to the box's key, which counts against the invitation's `boxes_left`.
+    /// Bind the serial number to the box's key, and decrement the invitation's `boxes_left`.
     Bind(SerialRow),
     /// The serial number is already bound to the box's key, so install that key for the gateway.
     Install(SerialRow),
@@ -59,7 +59,8 @@ pub(super) enum AcceptPlan {
     /// The gateway is already reserved. Store this row, which binds the serial number to the key that the operator
     /// named.
     Pin(SerialRow),
-    /// Reserve the gateway, for the given box key if there is one. This revokes the gateway's current key, if any.
+    /// Reserve the gateway, and bind the serial number to the given box key, if any. This revokes the gateway's current
+    /// key, if it has one.
     Reserve(Option<PublicKey>),
 }
 

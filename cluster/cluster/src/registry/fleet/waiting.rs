@@ -15,7 +15,7 @@ pub enum WaitReason {
     NotAccepted,
     /// The serial number is bound to another key: the box is a clone, or was reflashed.
     OtherKey,
-    /// The box's invitation is no longer valid, so the operator must name its key.
+    /// The box has no valid invitation, so the operator must specify the box's key.
     NeedsKey,
     /// The box is accepted as one gateway, but still has another gateway's outbox.
     OtherGateway,

@@ -65,7 +65,7 @@ impl BlockWatches {
         self.0.lock().remove(site);
     }
 
-    /// Returns the next changed keys after `after`; `None` if the watch is lost.
+    /// Returns the next page of changed block keys after `after`; `None` if the watch is lost.
     fn changed(&self, site: &SiteId, id: u64, after: Bytes) -> Option<Vec<Bytes>> {
         let mut watches = self.0.lock();
         let watch = watches.get_mut(site).filter(|watch| watch.id == id)?;
@@ -207,8 +207,8 @@ impl SiteMoves {
         response_to::<move_task::ReadBlocks>(self.cell.node().ask_leader(from, request).await?)
     }
 
-    /// Deletes this cell's blocks of a site with keys after `after` and up to `upto`, except those for which `is_kept`
-    /// is true.
+    /// Deletes this cell's series blocks of a site whose keys are above `after` and at most `upto` (unbounded if
+    /// `None`). Keeps the blocks for which `is_kept` is true.
     pub(super) async fn delete_blocks(
         &self,
         lead: &LeaderHandle,

@@ -274,6 +274,6 @@ struct MoveDriverState {
     claimed: u64,
     /// A move's number, and the progress of copying its series blocks.
     blocks: (u64, BlockCursor),
-    /// The number of a move, and its permit to close the site.
+    /// The number of a move, and its permit to close the site to requests.
     permit: Option<(u64, MovePermit)>,
 }

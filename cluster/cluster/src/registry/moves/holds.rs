@@ -1,7 +1,7 @@
 //! Reads that span all cells, and the holds that keep site moves from invalidating such reads.
 //!
-//! A site that changes its cell during such a read could be missed, or counted twice. While any hold exists, no new
-//! move closes its site.
+//! A site that changes its cell during such a read could be missed, or counted twice. A hold pauses site moves: while
+//! any hold exists, no new move may close its site to requests.
 //!
 //! **Invariant:** a read is validated by the registry's count of moves, never by its hold. Holds live only in the
 //! memory of the registry's leader. A failover, or a leader whose release lacks holds, can therefore cause a retry, but
@@ -29,8 +29,8 @@ pub(crate) struct SiteHolds {
     permit: MovePermit,
 }
 
-/// A permit that each move keeps while it may have closed its site. The reference count shows whether any such move is
-/// running.
+/// A permit that a move keeps for as long as its site may be closed to requests. The reference count shows whether any
+/// move has a permit.
 pub(super) type MovePermit = Arc<()>;
 
 impl SiteHolds {

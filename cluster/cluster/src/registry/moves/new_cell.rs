@@ -235,8 +235,8 @@ impl SiteMoves {
         Err(unreadable(format_args!("the copy of site {site}"), "no parts were copied"))
     }
 
-    /// Waits, for a bounded time, until all online nodes of this cell have the committed entries. The old cell keeps
-    /// the site's rows until then.
+    /// Waits, for a bounded time, until all online nodes of this cell have replicated the committed log entries. The
+    /// old cell keeps the site's rows until then.
     pub(super) async fn wait_for_replication(&self) -> Result<(), Refusal> {
         let raft = self.cell.raft()?;
         let begun = Instant::now();

@@ -115,7 +115,7 @@ impl SiteMoves {
     pub(super) async fn redirect_gateways(&self, site: &SiteId, number: u64, to: CellId) -> Result<(), Refusal> {
         self.cell.directory.lead()?;
         self.check_move_is_committed(site, number).await?;
-        // A late task does nothing, because by then the site has either left or moved back.
+        // Ignore a delayed task: by the time it arrives, the site has either left this cell or moved back to it.
         if self
             .cell
             .directory

@@ -62,8 +62,8 @@ pub(crate) enum MoveTaskOutcome {
     Blocks { rows: Vec<RowChange>, next: BlockCursor },
 }
 
-/// The start of a site's next part: the name of a [row type](twin_storage::families::RowType), and the key after which
-/// its rows continue.
+/// The position at which the next part of a site's rows begins: the name of a [row
+/// type](twin_storage::families::RowType), and the key after which to continue reading.
 pub(super) type SiteCopyCursor = (String, Bytes);
 
 record! {
@@ -83,7 +83,7 @@ record! {
 
 /// Locks that serialize a cell's move tasks for each site.
 ///
-/// **Invariant:** for each site, a cell runs only one task that writes at a time, and each task first checks the site's
+/// **Invariant:** for each site, a cell runs at most one writing task at a time, and each task first checks the site's
 /// mark. So a duplicate task that waited for the lock finds its work already done. Also, a task that is deleting a
 /// departed site's rows ends before the site can move back, so it cannot delete the new rows.
 #[derive(Debug)]
@@ -233,7 +233,8 @@ pub(super) fn outdated(site: &SiteId) -> impl FnOnce(StaleMoveRequest) -> Refusa
 mod tests {
     use super::*;
 
-    /// The named fields must keep the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// The named fields must stay in the same order as the fields of the tuple variants that earlier releases send,
+    /// such as the build at commit 645a0f67.
     #[test]
     fn named_fields_are_encoded_like_the_released_tuples() {
         twin_core::assert_encoded_as_tuples! {

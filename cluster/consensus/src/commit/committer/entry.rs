@@ -17,11 +17,12 @@ use crate::commit::planted::PlantedBug;
 use crate::limits::{COMMIT_DEADLINE, DISK_FULL_ANSWER_AFTER, ENTRY_FILL_BYTES, ENTRY_ROWS_MAX};
 
 /// How long the planted bug `AckBeforeCommit` delays a write. Longer than an acknowledgement takes to reach a gateway's
-/// outbox; an undelayed commit would finish before the acknowledgement arrives.
+/// outbox: without the delay, the commit would finish before the acknowledgement arrives, which would hide the bug.
 const PLANTED_WRITE_BEHIND: Duration = Duration::from_millis(20);
 
 impl<H: LeadershipHooks> Committer<H> {
-    /// Builds one entry from as many held requests as fit, and proposes it. Returns the size of its rows in bytes.
+    /// Builds one entry from as many of the requests in `held` as fit, and proposes it. Returns the size of its rows in
+    /// bytes.
     pub(super) async fn propose_held(
         &mut self,
         held: &mut VecDeque<CommitterRequest>,

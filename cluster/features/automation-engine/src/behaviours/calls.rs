@@ -56,7 +56,7 @@ impl Calls {
         let mut site = find_site()?;
         if site.is_none() || !runtime.is_active() {
             automation.create_for(twin, limit, &BehaviourCause::Call(Box::new(call.clone()))).await?;
-            // Ask the grain: only its response is up to date, and distinguishes a missing twin from a moving twin.
+            // Ask the grain, since only the grain is up to date and can tell a missing twin from a moving twin.
             if automation.behaviour(twin, limit).await?.is_none() {
                 return Ok(CallResponse::NotCallable(NO_BEHAVIOUR.to_owned()).into());
             }

@@ -60,7 +60,7 @@ async fn forward_all(leader: &Leader) {
 /// Sends the oldest messages from `site` to `to_site`, and removes the messages that need no retry.
 async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Next, Refusal> {
     let _transfer = leader.cell.begin_transfer().await;
-    // Only applied messages are sent, and only after this node has confirmed its leadership.
+    // Confirm this node's leadership first, and send only messages whose rows are already applied.
     leader.runtime.lead.confirmed().await?;
     let epoch = leader.open_epoch(site);
     let own = site.clone();
@@ -198,8 +198,8 @@ impl Automation {
         Ok(answers.into_iter().map(receipt).collect())
     }
 
-    /// Returns a message to its sender in `site`. The mailbox accepts the message even when full, since the site's
-    /// turns cannot send further messages while it is full.
+    /// Returns a message to its sender in `site`. The mailbox accepts the message even when full. Its size stays
+    /// bounded, since the site's turns cannot send further messages while the mailbox is full.
     async fn take_back(&self, site: &SiteId, message: Message) -> Result<TwinResponse, Refusal> {
         let leader = self.leader()?;
         let post = |batch: &mut Batch<'_>| {

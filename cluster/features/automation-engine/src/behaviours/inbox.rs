@@ -16,7 +16,7 @@ use crate::limits::{PAGE, TWIN_ITEMS_MAX};
 
 /// A twin's oldest mailbox items, and the twin's state, which is read after the items.
 pub(super) struct Inbox {
-    /// The site's epoch before the reads; `None`: the site is moving or being deleted.
+    /// The site's epoch before the items and the twin were read; `None` if the site is moving or being deleted.
     pub(super) epoch: Option<u64>,
     pub(super) items: VecDeque<StoredMail<MailItem>>,
     pub(super) has_more: bool,

@@ -33,7 +33,7 @@ pub(crate) async fn expire(leader: &Leader) {
         pause(KEPT_CALLS_EXPIRY_INTERVAL).await;
         let sites = leader.blocking(|leader| keys::sites_with(leader.cell.reader(), &RowType::KEPT_CALL)).await;
         for site in sites.unwrap_or_default() {
-            // After a refusal, the site is retried in the next round.
+            // After a refusal, the site is retried at the next expiry interval.
             while expire_page(leader, &site).await == Ok(true) {}
         }
     }

@@ -60,7 +60,7 @@ impl TurnMail {
     }
 }
 
-/// The addressees for which a batch has mail.
+/// The twins and destination sites to which a batch adds mail.
 #[derive(Default)]
 pub(crate) struct Addressees {
     twins: Vec<(SiteId, TwinId)>,

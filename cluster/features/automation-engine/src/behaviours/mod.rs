@@ -1,8 +1,9 @@
-//! Runs behaviours, and carries their messages.
+//! Runs behaviours, and delivers their messages.
 //!
-//! A twin's turn appends an item with the cause to the site's `mailbox`. The `worker` of each runner takes twins from a
-//! `schedule`, and in a `round` runs their items without holding any grain's lock. `calls` wait in memory, and run
-//! between the items. The `courier` forwards messages to other sites, and the `invoker` sends method calls to devices.
+//! To run a behaviour, a twin's turn appends an item that describes the cause to the site's `mailbox`. Each runner's
+//! `worker` claims twins from a `schedule`, and runs their items in a `round`, without holding any grain's lock.
+//! `calls` wait in memory, and run between the items. The `courier` forwards messages to other sites, and the `invoker`
+//! sends method calls to devices.
 //!
 //! **Invariants**
 //! - An item is removed from the mailbox in the log entry that holds its effects, or discarded because no behaviour

@@ -31,7 +31,7 @@ pub(super) enum RoundEnd {
     NoRunner(Failure),
 }
 
-/// A claimed twin.
+/// A twin that this round has claimed from the schedule.
 struct Claimed {
     address: (SiteId, TwinId),
     /// The calls that have not run, oldest first.
@@ -63,7 +63,7 @@ struct Discard {
 struct Round<'a> {
     leader: &'a Leader,
     definitions: &'a Definitions,
-    /// The sum of the turns' costs.
+    /// The total time that the round's turns have used.
     cost: Duration,
     output_bytes: usize,
     ran: Vec<(Ran, (TwinId, TwinRequest))>,
@@ -71,7 +71,7 @@ struct Round<'a> {
     end: RoundEnd,
 }
 
-/// Serves a claim, and sets when each of its twins is served next.
+/// Runs one round for the twins of a claim, and sets when each twin is served next.
 #[boxed_future]
 pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, TwinId>) -> Result<RoundEnd, Refusal> {
     let waiting = &leader.runtime.behaviours.calls;
@@ -81,8 +81,8 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     });
     let mut claimed: Vec<Claimed> = claimed.collect();
 
-    // When this returns, earlier writes are applied: the items that caused the claim or precede its calls, and the
-    // results of earlier claims.
+    // Wait until earlier writes are applied: the mailbox items that caused the claim or precede the claimed twins'
+    // calls, and the results of earlier claims.
     leader.runtime.lead.confirmed().await?;
     let keys = |twin: &Claimed| twin.calls.iter().filter_map(|waiting| waiting.call.key.clone()).collect();
     let twins = claimed.iter().map(|twin| (twin.address.clone(), keys(twin))).collect();
@@ -225,7 +225,7 @@ async fn discard(leader: &Leader, discards: Vec<Discard>) -> bool {
     leader.runtime.write(remove_all).await == Ok(true)
 }
 
-/// Retries a turn if the runner's process died, since another process may have killed the runner.
+/// Retries a turn once if the runner's process died, since the process may have been killed from outside.
 pub(super) async fn retry_crashed(runner: &mut Runner, code: &Code, input: &str, turn: Turn) -> Turn {
     let has_crashed = turn.output.as_ref().is_err_and(|failure| failure.kind == FailureKind::Crashed);
     if has_crashed { runner.run(code, input.as_bytes()).await } else { turn }

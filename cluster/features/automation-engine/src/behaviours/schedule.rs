@@ -43,8 +43,8 @@ struct State<K> {
     /// The sites in `ready`, ordered by the time that they have used.
     sites: BTreeSet<(Duration, SiteId)>,
     used: HashMap<SiteId, Duration>,
-    /// The time used by the first site of the latest claim. A site that becomes ready has its used time raised to at
-    /// least this value, so it accumulates no credit while idle.
+    /// The time that the first site of the latest claim had used. When a site becomes ready, its used time is raised to
+    /// at least this value, so that it accumulates no credit while idle.
     floor: Duration,
     ready: HashMap<SiteId, VecDeque<K>>,
     paused: BTreeSet<(Instant, SiteId, K)>,
@@ -58,7 +58,8 @@ pub(super) struct ClaimEntry<K> {
     pub(super) next: Next,
 }
 
-/// Addressees that one task serves. Dropping the claim returns them to the schedule; by default, after a pause.
+/// A set of addressees that one task serves exclusively. Dropping the claim returns them to the schedule, by default
+/// with a pause before they are ready again.
 pub(super) struct Claim<'a, K: Clone + Ord + Hash> {
     schedule: &'a Schedule<K>,
     pub(super) entries: Vec<ClaimEntry<K>>,

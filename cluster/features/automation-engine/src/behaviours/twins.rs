@@ -29,7 +29,7 @@ pub struct PostedMessage {
     pub is_replayed: bool,
 }
 
-/// The result of a turn that was not committed.
+/// The result of a dry run: a turn whose effects are not committed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DryRun {

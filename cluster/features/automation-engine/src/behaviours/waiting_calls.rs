@@ -137,7 +137,7 @@ impl WaitingCalls {
         }
     }
 
-    /// The [`WaitingCall::after`] of a twin's oldest call.
+    /// The [`WaitingCall::after`] sequence number of a twin's oldest waiting call.
     pub(super) fn oldest(&self, key: &(SiteId, TwinId)) -> Option<u64> {
         Some(self.0.lock().twins.get(key)?.0.front()?.after)
     }

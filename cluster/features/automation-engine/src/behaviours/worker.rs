@@ -52,7 +52,8 @@ async fn run_rounds(leader: &Leader, runner: usize) {
 /// suspension.
 type Offender = (SiteId, [u8; 32]);
 
-/// Counts the turns that exhausted their time or memory, or crashed. Each count is stored with the end of its window.
+/// Counts, per offender, the turns that exhausted their time or memory, or crashed. Each count is stored with the time
+/// at which it expires.
 #[derive(Default)]
 pub(super) struct Overruns(Mutex<HashMap<Offender, (u32, Instant)>>);
 

@@ -20,7 +20,7 @@ pub struct DeviceReport {
     pub id: TwinId,
     /// The device's title at the end of the period.
     pub title: Option<String>,
-    /// The titles that were replaced within the period, oldest first, each with the time at which it ended.
+    /// The device's earlier titles within the period, oldest first, each with the time at which it was replaced.
     pub former_titles: Vec<(String, WallTime)>,
     /// When the place's record begins, if that is within the period.
     pub installed_at: Option<WallTime>,
@@ -28,7 +28,7 @@ pub struct DeviceReport {
     pub left_at: Option<WallTime>,
     /// The replaced devices, latest first, each with the time of its replacement.
     pub swaps: Vec<(TwinId, WallTime)>,
-    /// The minimum and maximum of each day; empty if there are no readings.
+    /// The minimum and maximum reading of each day; empty if there are no readings.
     pub days: Vec<Option<(f64, f64)>>,
     /// The indexes of the days whose minimum or maximum may have been measured on another day.
     pub approximate: Vec<usize>,
@@ -64,7 +64,7 @@ impl Entries {
     }
 }
 
-/// The facts that all places of a report share.
+/// The site-wide data that the reports of all places are built from.
 pub(super) struct SiteFacts<'a> {
     pub(super) definitions: &'a Definitions,
     pub(super) site: &'a SiteId,
@@ -211,8 +211,8 @@ fn alarms_of(place: &Place<'_>, facts: &SiteFacts<'_>) -> PlaceAlarms {
             let lasted = alarm.cleared.as_ref().is_none_or(|end| end.at > time.start) && time.start <= facts.time.end;
             if (*index..index + tenures.len()).contains(&opened_in) || opened_in < *index && lasted {
                 let opened_at = alarm.opened_at.max(time.start);
-                // Backlogged reports can clear an alarm at a time before the retag that opened it, so clamp the
-                // clearing time to the opening time.
+                // A backlogged report can clear an alarm with a timestamp earlier than the tag change that opened the
+                // alarm, so clamp the clearing time to the opening time.
                 let cleared = alarm.cleared.map(|end| Stamp { at: end.at.max(opened_at), ..end });
                 alarms.push(Alarm { opened_at, cleared, ..alarm });
             }

@@ -58,7 +58,7 @@ pub struct Report {
     pub devices: Vec<DeviceReport>,
     /// The alarms of the site itself, oldest first.
     pub alarms: Vec<Alarm>,
-    /// The retags and deletions that took twins out of alarm rules, oldest first.
+    /// The tag changes and deletions that removed twins from alarm rules, oldest first.
     pub removals: Vec<(TwinId, Note)>,
     /// The changes of limits and offsets, and the moves to and from other sites, oldest first.
     pub adjustments: Vec<(TwinId, Note)>,
@@ -211,7 +211,7 @@ fn gather(
 struct PresentTwin {
     twin: TwinId,
     description: Departure,
-    /// The points that are not in blocks.
+    /// The twin's recent points, which are not stored in blocks yet.
     points: Vec<Point>,
 }
 
@@ -286,8 +286,8 @@ impl SiteRows<'_> {
         Ok(present)
     }
 
-    /// Reads the period's blocks. If a tenure has no reading at the period's start, the other blocks are read to find
-    /// its first reading.
+    /// Reads the period's blocks. If a tenure has no reading at the period's start, also reads the blocks outside the
+    /// period, to find the tenure's first reading.
     fn read_blocks(&mut self) -> Result<(), Refusal> {
         let [first, last] = [self.time.start, self.time.end].map(|at| self.layout.block_at(at.get() / 1000));
         for number in first..=last {

@@ -71,7 +71,7 @@ pub(super) struct Readings {
     covered: Vec<Range<i64>>,
     /// The limits against which added points are checked.
     limits: LimitHistory,
-    /// The end of the report, which may be within a step.
+    /// The end of the report's period, which may fall within a step of the series.
     until: WallTime,
     /// Milliseconds outside the limits, per day.
     outside_ms: Vec<i64>,
@@ -219,8 +219,8 @@ impl Readings {
     }
 }
 
-/// Infers the cause of a gap from the alarms of its device and of its site. Alarms count only if they were open for at
-/// least half of the gap, after subtracting `grace_ms`, the delay before such an alarm opens.
+/// Infers the cause of a gap from the alarms of its device and of its site. Alarms explain a gap only if they were open
+/// for at least half of its length minus `grace_ms`, the delay before such an alarm opens.
 pub(super) fn cause(gap: &Range<WallTime>, of_device: &[Alarm], of_site: &[Alarm], grace_ms: i64) -> GapCause {
     let explain = |alarms: &[Alarm], is_relevant: fn(&Alarm) -> bool| {
         let overlap = |alarm: &Alarm| {

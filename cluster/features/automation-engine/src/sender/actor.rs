@@ -90,7 +90,7 @@ struct Sender<'a> {
     sink: &'a Sink,
     schedule: Schedule,
     begun: Instant,
-    /// The removals that wait for the current removal to be applied. They are then batched into one log entry.
+    /// Removals that are queued until the removal in progress is applied. They are then batched into one log entry.
     removals: VecDeque<Removal>,
 }
 

@@ -17,7 +17,8 @@ use crate::limits::{ALERT_REPEAT, ALERT_REPEAT_ATTEMPTS, BACKOFF_MIN, OTHER_SITE
 use crate::settings::count;
 
 /// Resends the open alarms periodically. Never returns. Holds the `repeating` lock from reading a page until the
-/// response arrives, so that the message that clears an alarm cannot overtake the resent alarm.
+/// response arrives, so that the message that clears an alarm cannot overtake the resent alarm. The lock is released
+/// early if the response takes longer than `OTHER_SITES_WAIT_MAX`.
 pub(super) async fn repeat_open_alarms(
     leader: &Leader,
     outlet: &Outlet<'_>,

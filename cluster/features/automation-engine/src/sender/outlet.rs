@@ -95,7 +95,7 @@ impl<'a> Outlet<'a> {
     /// delivered.
     pub(super) async fn remove(&self, removals: Vec<Removal>) -> Result<u64, Refusal> {
         let _removing = self.removing.lock().await;
-        // A removal whose caller was cancelled may still be in flight.
+        // Wait for earlier writes, since a removal whose caller was cancelled may still be in flight.
         self.leader.runtime.lead.confirmed().await?;
         let removals =
             self.leader.blocking(move |leader| removals.into_iter().map(|removal| existing(leader, removal)).collect());
@@ -109,7 +109,7 @@ impl<'a> Outlet<'a> {
         self.leader.runtime.write(dequeue).await
     }
 
-    /// Drops the oldest items whenever a bound is exceeded. Never returns.
+    /// Drops the oldest items whenever a queue or the sink exceeds its size limit. Never returns.
     pub(super) async fn keep_bounded(&self) {
         loop {
             let Some((site, row, target_bytes)) =

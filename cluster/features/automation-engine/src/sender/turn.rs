@@ -31,8 +31,8 @@ impl Entries {
         Some((&turn.queues[self.all[*at].0].0, reason))
     }
 
-    /// Converts the turn's result into removals of the delivered items, and of the next item if `drops_next` is set. If
-    /// that delivery is a gap message, the gap counts as reported.
+    /// Converts the turn's result into removals of the delivered items. If `drops_next` is set, the first undelivered
+    /// entry is dropped too; if that entry is a gap message, the gap counts as reported.
     pub(super) fn into_removals(self, turn: &Turn, drops_next: bool) -> Vec<Removal> {
         let mut removals: Vec<Removal> = Vec::new();
         let handled = if let Work::Witness(_) = turn.work { 0 } else { self.delivered + usize::from(drops_next) };

@@ -36,7 +36,7 @@ use crate::{ChangePreview, Changes};
 pub struct ListReport {
     /// Problems with the file or its columns. If there are any, no line of the list is used.
     pub problems: Vec<ListProblem>,
-    /// The faults of the lines that change no twin.
+    /// The faults of individual lines. A faulty line changes no twin.
     pub faults: LineFaults,
     /// How each column was read.
     pub columns: Vec<ColumnReading>,

@@ -79,8 +79,8 @@ impl Changes {
         self.read_blocking(read).await
     }
 
-    /// Adds a page of a cell's twins that the stored lines select. Returns how many are new, and the cursor of the next
-    /// page.
+    /// Adds to the change the twins in one page of a cell that the list's stored lines select. Returns the number of
+    /// newly added twins, and the cursor of the next page.
     pub(crate) async fn find_listed_twins(
         &self,
         number: u64,

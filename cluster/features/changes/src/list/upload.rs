@@ -70,7 +70,7 @@ pub struct ChangeList {
     pub(super) number: u64,
     pub(super) lead: LeaderHandle,
     pub(super) twins: u64,
-    /// Set once the list's lines are stored.
+    /// The fields by which the list selects twins. Set once the list's lines are stored.
     pub(super) keys: Option<ListKeys>,
 }
 
@@ -118,7 +118,7 @@ impl Changes {
 }
 
 impl ChangeList {
-    /// Adds a part of the list. Returns for each twin whether it will be changed.
+    /// Adds a part of the list. Returns for each twin `Ok` if it will be changed, or else its fault.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`] if another node has become leader: the whole list must be uploaded again.
@@ -271,8 +271,8 @@ fn fault_of(
     Ok(text.map(|path| ListFault::TextForNumber(path.to_string())))
 }
 
-/// Finds the first string of a patch where the twin has a desired or reported number, which indicates a price list that
-/// was read as text.
+/// Finds the first path at which the patch has a string, but the twin has a desired or reported number. Such a mismatch
+/// indicates that a price list's numbers were read as text.
 fn text_for_number(
     stored: &StoredTwin<'_>,
     patch: &Value,

@@ -1,4 +1,4 @@
-//! Decides a twin's state in a change for which an acknowledgement is not sufficient confirmation.
+//! Decides a twin's state in a change when the device's acknowledgement is not sufficient confirmation.
 //!
 //! An acknowledgement covers all earlier versions, so acknowledging a price would also confirm firmware that is still
 //! downloading.

@@ -17,7 +17,7 @@ pub(crate) struct UnconfirmedHistory {
     steps: Vec<(Duration, u64)>,
     /// The numbers of pending and of unconfirmed twins in the previous count.
     previous: (u64, u64),
-    /// The number of unconfirmed twins that had previously confirmed the change.
+    /// The number of twins that had confirmed the change, but are unconfirmed again.
     fallen_back: u64,
 }
 
@@ -39,9 +39,9 @@ impl UnconfirmedHistory {
         self.steps.iter().rfind(|(due, _)| *due <= now).map_or(0, |(_, twins)| *twins)
     }
 
-    /// Records a count, and returns how many of its unconfirmed twins had confirmed the change, but fell back while
-    /// their wave was at a gate. No twin is patched at a gate, so any increase that deliveries do not explain is due to
-    /// such twins. They count as overdue at once.
+    /// Records a count, and returns the number of fallbacks: twins that had confirmed the change, but became
+    /// unconfirmed again while their wave was at a gate. No twin is patched at a gate, so any increase in unconfirmed
+    /// twins that deliveries do not explain is due to fallbacks. Fallbacks count as overdue at once.
     pub(crate) fn record_fallbacks(&mut self, pending: u64, unconfirmed: u64, is_at_gate: bool) -> u64 {
         let (was_pending, was_unconfirmed) = std::mem::replace(&mut self.previous, (pending, unconfirmed));
         let delivered = was_pending.saturating_sub(pending);

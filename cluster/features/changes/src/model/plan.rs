@@ -12,7 +12,7 @@ use twin_core::record;
 use twin_core::value::Value;
 
 record! {
-    /// A change as requested. The same plan under the same id is the same change.
+    /// A change as requested. Two requests with the same id and the same plan denote the same change.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ChangePlan {
         /// Twins to be changed.
@@ -107,8 +107,8 @@ record! {
     pub struct AzureJobFields {
         /// The job's `queryCondition`, as it was written.
         pub condition: String,
-        /// Time after which no more twins are processed, in milliseconds. It restarts under a new leader, and when the
-        /// job is resumed. `None`: no limit.
+        /// Maximum execution time of the job, in milliseconds, after which no more twins are processed. The timer
+        /// restarts under a new leader, and when the job is resumed. `None`: no limit.
         pub execution_max_ms: Option<u64>,
         /// The method's payload as it was written. Set only if [`ChangeMethod::payload`] cannot hold the payload, or
         /// would serialise it differently.

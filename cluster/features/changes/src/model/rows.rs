@@ -44,13 +44,13 @@ record! {
         /// Whether the change is archived, so that only its per-site counts are retained.
         pub(crate) is_archived: bool = false,
         /// Whether the change was restored from a backup. Twins of earlier waves may then be waiting again, since a
-        /// backup captures the rows of other cells earlier than this row.
+        /// backup copies the other cells' twin rows before it copies this row.
         pub(crate) is_restored: bool = false,
         /// First wave whose rejections still halt the change. The operator has overruled the rejections of earlier
         /// waves.
         pub(crate) first_watched_wave: u32 = 0,
-        /// The change's position in the order of starts; `None` if it has not started, calls a method, or was started
-        /// by an earlier release.
+        /// The change's position in the order in which changes started; `None` if it has not started, calls a method,
+        /// or was started by an earlier release.
         pub(crate) order: Option<ChangeOrder> = None,
         /// The fields by which the change's list selects twins. Set while the list's lines are stored.
         pub(crate) list_keys: Option<ListKeys> = None,
@@ -64,7 +64,7 @@ record! {
 pub(crate) enum ChangeStage {
     /// The change waits for its list.
     Listing,
-    /// The search for twins continues from this cursor.
+    /// The change is searching for its twins. Holds the cursor from which the search continues.
     Gathering(Option<TargetSearchCursor>),
     /// The current wave's twins are being changed.
     Changing,
@@ -100,7 +100,7 @@ record! {
 pub enum PauseReason {
     /// The back office has paused the change.
     Asked,
-    /// The change's rule or a check by the node has failed, with this explanation.
+    /// The change has failed its rollout rule or one of the node's own checks. Holds the explanation.
     Rule(String),
     /// The cluster was restored from a backup, or a cell recovered, so the change's later progress is unknown.
     Restored,
@@ -132,7 +132,7 @@ pub(crate) enum ChangeTwinRow {
     Gone,
     /// The twin refused the change, for this reason.
     Refused(String),
-    /// Never to be changed: the change was reverted first.
+    /// The twin will never be changed, because the change was reverted before it reached the twin.
     Withdrawn,
     /// The method call is in progress, or its node never committed the outcome.
     Calling,
@@ -191,7 +191,7 @@ impl ChangeRow {
         matches!(self.stage, ChangeStage::Completed | ChangeStage::Cancelled)
     }
 
-    /// Whether the change is about to search for its twins, and has no position in the order of starts yet.
+    /// Whether the change is about to search for its twins, and has not been assigned its `order` yet.
     pub(crate) fn needs_order(&self) -> bool {
         self.order.is_none()
             && self.plan.method.is_none()
@@ -236,7 +236,7 @@ impl ChangeRow {
             ChangeStage::Listing => ChangeStage::Listing,
             ChangeStage::Prefetching => ChangeStage::Prefetching,
             ChangeStage::Gathering(_) => ChangeStage::Gathering(None),
-            // A wave that had passed must soak, and be approved, again.
+            // A wave that had already passed the rollout rule must go through its soak time and approval again.
             ChangeStage::Changing | ChangeStage::Settling | ChangeStage::Soaking | ChangeStage::Approving => {
                 ChangeStage::Changing
             }

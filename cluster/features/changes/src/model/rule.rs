@@ -6,7 +6,7 @@ use super::tally::ChangeTwinCounts;
 /// The phase of a wave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WavePhase {
-    /// The wave's twins are changed, and their devices have time to answer.
+    /// The wave's twins have been changed, and their devices still have time to answer.
     Settling,
     /// The settle time is over.
     Settled,
@@ -19,7 +19,7 @@ pub(crate) enum RolloutDecision {
     Wait,
     /// The next wave begins.
     Next,
-    /// The change stops, for this reason.
+    /// The change pauses, for this reason.
     Pause(String),
 }
 

@@ -9,7 +9,7 @@ record! {
     /// `unfit` count subsets of those states.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct ChangeTwinCounts {
-        /// Not changed yet: its wave has not started.
+        /// Twins that are not changed yet, because their wave has not reached them.
         pub waiting: u64 = 0,
         /// Changed, but not yet delivered to the device's gateway.
         pub pending: u64 = 0,
@@ -29,9 +29,9 @@ record! {
         pub failed: u64 = 0,
         /// The method call may have been executed, but no answer is known.
         pub unknown: u64 = 0,
-        /// The rejected twins whose patch was refused by the twin itself, and never reached the device.
+        /// The rejected twins that refused the patch themselves, so that the patch never reached the device.
         pub unfit: u64 = 0,
-        /// The delivered twins that only a report can confirm, and that have not sent that report yet.
+        /// The delivered twins that only a device's report can confirm, and whose device has not sent that report yet.
         pub unconfirmed: u64 = 0,
         /// The unconfirmed twins whose device is offline.
         pub unconfirmed_away: u64 = 0,
@@ -111,7 +111,7 @@ impl ChangeTwinCounts {
         self.away += u64::from(is_away && state.is_open());
     }
 
-    /// Adds another tally.
+    /// Adds the counts of `other` to these counts.
     pub(crate) fn add_all(&mut self, other: &Self) {
         self.waiting += other.waiting;
         self.pending += other.pending;

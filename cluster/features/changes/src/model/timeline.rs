@@ -22,7 +22,8 @@ pub struct ChangeSample {
     pub failed: u64,
 }
 
-/// The samples of a change. A leader counts only the current wave, so a sample uses the latest counts of earlier waves.
+/// The samples of a change's progress. A leader recounts only the current wave, so a sample combines that count with
+/// the latest counts of earlier waves.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeProgressTimeline {
     /// Latest tally of each wave.
@@ -65,7 +66,7 @@ impl ChangeProgressTimeline {
         }
     }
 
-    /// Forgets the tallies of the waves, which another leader may have advanced, and keeps the samples.
+    /// Forgets the per-wave counts, since another leader may have advanced the waves. Keeps the samples.
     pub(crate) fn forget_waves(&mut self) {
         self.waves.clear();
     }

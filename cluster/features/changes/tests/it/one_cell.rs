@@ -123,7 +123,7 @@ async fn a_change_takes_effect_once_for_each_twin_despite_repeated_leadership_ch
     for store in 0..3 {
         for label in 0..700 {
             let changed = i64::from(store != 2);
-            // Applied once: the twin's version rose by one.
+            // The patch was applied exactly once: the twin's version rose by one.
             let expected = (Some((1 + changed).into()), 1 + changed.cast_unsigned());
             assert_eq!(read(&world, &format!("l-{store}-{label}")).await, expected, "l-{store}-{label}");
         }
@@ -285,7 +285,7 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
     };
     until_desired(r#"{"price": 2, "row": 7, "unit": "kg"}"#).await;
 
-    // A revert that is refused leaves its change running.
+    // If a revert is refused, the change that it would revert keeps running.
     cluster.feature::<Changes>().start(&id("c-revert"), plan("tags.kind = 'none'", r#"{"a": 1}"#), "t").await.unwrap();
     assert_eq!(cluster.feature::<Changes>().revert(&id("c"), "t").await, Err(ChangeError::Exists(id("c-revert"))));
     for (change, _) in &changes {

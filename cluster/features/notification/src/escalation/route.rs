@@ -1,7 +1,8 @@
-//! Resolves the recipients of a fired step, tracks whether a receiver has accepted it, and fires its fallback.
+//! Resolves the recipients of a fired step, tracks whether a receiver has accepted the step's message, and fires the
+//! step's fallback.
 //!
 //! **Invariant:** a step that has fired keeps a [`Wait`] until its own target has accepted a message, unless its alarm
-//! is acknowledged, muted or over. An attempt is not an acceptance.
+//! is acknowledged, muted or over. A delivery attempt alone does not count as acceptance.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::{Escalation, Facts, Output, Recipient, SinkMessage};
 use crate::limits::RECIPIENTS_MAX;
 use crate::policy::{Policy, Step, Target};
 
-/// The current routes to the people of an alarm's site.
+/// Provides the current routes for an alarm's site: the addressees of targets, and the state of the sinks' queues.
 pub(crate) trait Routes {
     /// The addressees of a target.
     fn resolve(&self, target: &Target) -> Addressees;
@@ -21,7 +22,7 @@ pub(crate) trait Routes {
     /// Returns the progress of the site's queue for `sink`, or `None` if the sink was deleted.
     fn progress(&self, sink: u64) -> Option<QueueProgress>;
 
-    /// The sequence number of the alarm's latest opening or repetition in the site's queue.
+    /// The sequence number of the latest item about the alarm's opening or repetition in the site's queue for `sink`.
     fn queued(&self, sink: u64) -> Option<u64>;
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct Addressees {
 }
 
 record! {
-    /// A fired step that its own target has not accepted.
+    /// A fired step whose message has not been accepted by the step's own target (as opposed to its fallback).
     #[derive(Clone, Copy, Debug, PartialEq)]
     pub(super) struct Wait {
         /// The step's index in its policy.
@@ -169,7 +170,8 @@ impl Escalation {
             return Some(wait);
         }
         let fallback = routes.resolve(&policy.fallback);
-        // A message that is still in the sink's queue serves this step too.
+        // If a message about the alarm is still in the fallback sink's queue, it covers this step too, so queue no
+        // second message.
         let fires = (is_due || !wait.has_fallen_back) && fallback.sink.is_none_or(|sink| self.receipt(sink).is_none());
         let is_accepted = self.reach((step, &policy.fallback), &fallback, fires, pass) == Progress::Accepted;
         Some(Wait { since: wait.since.or(Some(now)).filter(|_| !is_accepted), has_fallen_back: true, ..wait })

@@ -32,7 +32,7 @@ fn request(query: &str) -> QueryRequest {
     QueryRequest { question, site: None, after: None, is_azure_form: false, limit: 2 }
 }
 
-/// The only value of a row.
+/// Returns the value of a single-column row, as JSON.
 fn value(row: &QueryRow) -> String {
     let QueryRow::Fields(fields) = row else { panic!("{row:?}") };
     fields.values().map(to_compact).collect()

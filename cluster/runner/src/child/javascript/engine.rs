@@ -197,12 +197,12 @@ impl Engine {
         if status == 0 { Ok(Self { context, heap }) } else { Err(Error::Allocation) }
     }
 
-    /// The size of the heap.
+    /// The size of the heap, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.heap.borrow().bytes
     }
 
-    /// Has an allocation exceeded [`MEMORY_BYTES_MAX`] since the last restore?
+    /// Returns true if an allocation has hit the [`MEMORY_BYTES_MAX`] limit since the last restore.
     pub(super) fn is_exhausted(&self) -> bool {
         self.heap.borrow().is_exhausted
     }
@@ -267,7 +267,7 @@ impl Bytecode {
     }
 }
 
-/// Copies a buffer's bytes. A detached buffer has none.
+/// Copies a buffer's bytes. Returns an empty vector for a detached buffer.
 pub(super) fn bytes_of(buffer: &ArrayBuffer<'_>) -> Vec<u8> {
     // SAFETY: no JavaScript runs while the bytes are borrowed, so the buffer cannot be resized.
     unsafe { buffer.as_bytes() }.unwrap_or_default().to_vec()

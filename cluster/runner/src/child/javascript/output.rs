@@ -16,10 +16,10 @@ struct Walk<'js> {
     refusal: Option<String>,
 }
 
-/// Returns the JSON text, or why the output is not JSON.
+/// Serializes `output` as JSON. The inner error says why JSON cannot represent the output.
 ///
 /// # Errors
-/// The script has thrown in a getter or in `toJSON`, or the output is circular.
+/// The script threw in a getter or in `toJSON`, or the output is circular.
 pub(super) fn to_json<'js>(ctx: &Ctx<'js>, output: Value<'js>) -> Result<Result<String, String>, Error> {
     let walk = Rc::new(RefCell::new(Walk::default()));
 

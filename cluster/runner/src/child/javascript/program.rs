@@ -68,7 +68,8 @@ impl Program {
         Ok(Self { entry, host, is_used: false, kind })
     }
 
-    /// Returns the kind of code, which is the output of the `LOAD` request.
+    /// Returns the kind of code: a script, or an ES module with or without `turn`. This is the reply to the `LOAD`
+    /// request.
     pub(in crate::child) fn kind(&self) -> &'static [u8] {
         self.kind
     }
@@ -130,8 +131,8 @@ impl Host {
         // QuickJS throws `null` when there is not even memory for an error object.
         let is_out_of_memory = |fault: &Fault| fault.message == "null" || fault.message.contains("out of memory");
         match outcome {
-            // The deadline counts even if the turn succeeded: the code may have been interrupted where exceptions are
-            // discarded, as in `console.log`.
+            // Report an expired deadline even if the turn succeeded: the code may have been interrupted in a place that
+            // discards exceptions, such as `console.log`.
             Ok(_) if self.deadline.get().is_none() => Err(Fault::deadline(cpu_max)),
             Err(fault) if self.deadline.get().is_none() => Err(Fault::deadline(cpu_max).located_like(fault)),
             Err(fault) if self.engine.is_exhausted() && is_out_of_memory(&fault) => {

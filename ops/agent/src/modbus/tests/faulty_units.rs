@@ -18,7 +18,7 @@ struct Played {
     bus: Bus,
     schedule: Schedule,
     now: Instant,
-    /// The states that each unit was declared in, without repeats.
+    /// For each unit, the sequence of its declared states, without consecutive duplicates.
     states: Vec<Vec<&'static str>>,
     leases: Vec<Option<Instant>>,
     /// The latest reading of each property of the first unit.

@@ -46,8 +46,8 @@ struct NoisyBus {
     held_until: Instant,
     /// Until this time, the bridge processes its queued requests in order.
     stalled_until: Instant,
-    /// Used to space losses and delays apart, since no master can detect stray frames that replace two consecutive
-    /// responses.
+    /// Number of requests since the last lost or delayed response. Used to space these faults apart, since no master
+    /// can detect stray frames that replace two consecutive responses.
     requests_since_loss: u32,
 }
 

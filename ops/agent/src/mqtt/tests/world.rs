@@ -184,7 +184,7 @@ impl World {
         if declared.cause().is_empty() { state } else { declared.cause() }.to_owned()
     }
 
-    /// Takes the commands and rejections so far.
+    /// Returns and clears the commands and rejections recorded so far.
     pub(super) fn writes(&mut self) -> String {
         std::mem::take(&mut self.writes).join("; ")
     }
@@ -264,7 +264,7 @@ impl Kind {
         ]
     }
 
-    /// The maps with one more option.
+    /// Returns this kind's maps with one additional option.
     pub(super) fn with(&self, option: &str, value: Value) -> Value {
         let mut maps = self.map.clone();
         maps["m"][option] = value;

@@ -91,8 +91,8 @@ async fn site_with_expensive_turns_delays_another_site_by_only_a_few_turns() {
     let cooled_at = until(|| log("quiet"), |log| log[0]["text"] == "cooling")[0]["at"].take();
     let busy = log("busy");
     let earlier = busy.as_array().unwrap().iter().filter(|line| line["at"].as_str() < cooled_at.as_str()).count();
-    // Turns of the busy site that were already dispatched to runners may precede the quiet site's turn. Without fair
-    // scheduling, 100 busy turns would run first, until the busy site's behaviour is suspended.
+    // The busy site's turns that were already dispatched to runners may precede the quiet site's turn. Without fair
+    // scheduling, the quiet site would wait for 100 turns, at which point the busy site's behaviour is suspended.
     let runners = std::thread::available_parallelism().unwrap().get().div_ceil(2);
     assert!(earlier < 40 + 8 * runners, "{earlier} turns came first");
     world.node.shutdown().await;

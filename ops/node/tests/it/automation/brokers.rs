@@ -119,7 +119,7 @@ async fn sink_presents_its_client_certificate_to_a_self_signed_broker_and_hides_
 
     put(json!({"ca": ca, "clientCertificate": certificate, "clientKey": key})).expect(200);
     assert_eq!(error(), Value::Null);
-    // Writing back the sink's GET response with PUT keeps the client key, unless the URL changes.
+    // A PUT of the sink as returned by GET keeps the client key, unless the URL changes.
     let mut shown = store.client.get("sinks/bus").json();
     put(shown.clone()).expect(200);
     assert_eq!(error(), Value::Null);

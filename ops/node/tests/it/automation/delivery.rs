@@ -34,8 +34,8 @@ fn summaries(receiver: &Receiver, count: usize) -> Vec<String> {
     messages(receiver, count).iter().map(summary).collect()
 }
 
-/// Counts the requests that nginx refuses, which shows only that the sink slows down. Other tests, on a simulated
-/// clock, check how much of the allowed rate the sink uses.
+/// The number of requests that nginx refuses shows only that the sink slows down. Other tests, on a simulated clock,
+/// check how much of the allowed rate the sink uses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
     const EVENTS: usize = 60;

@@ -1,5 +1,5 @@
-//! Tests a day of readings from offline boxes that restart and reboot, comparing them with the readings of a box that
-//! stays online.
+//! Compares a day of readings from offline boxes, which restart and reboot, with the readings from a box that stays
+//! online.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -159,7 +159,7 @@ async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online()
         StoreBox::new(&client, name, BoxClock { time: Arc::clone(&time), booted: Duration::ZERO, wall }, node)
     };
     let online = new_box("online", WallClock::Synchronised, node);
-    // Each offline box, with whether it reboots at noon, and whether its morning timestamps are approximate.
+    // Each tuple holds an offline box, whether it reboots at noon, and whether its morning timestamps are approximate.
     let mut boxes = [
         (new_box("restarts", WallClock::Unset, nowhere), false, false),
         (new_box("was-connected", WallClock::Unset, node), true, false),

@@ -13,10 +13,10 @@ use crate::world::World;
 const DASHBOARD: &str = include_str!("../../../../deploy/grafana/twinmesh.json");
 const METRICS: &str = include_str!("../../../../../docs/metrics.md");
 
-/// Labels of a target, which Prometheus adds to everything it scrapes.
+/// The target labels that Prometheus adds to every scraped series.
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
-/// The samples that docs/metrics.md documents, with their labels.
+/// Returns the sample names that docs/metrics.md documents, each with its label names.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
     let mut samples = BTreeMap::new();
     for line in METRICS.lines().filter(|line| line.starts_with("| `")) {
@@ -40,7 +40,7 @@ fn documented() -> BTreeMap<String, BTreeSet<String>> {
     samples
 }
 
-/// Returns the samples in a node's `/metrics` text, with their labels.
+/// Returns the sample names in a node's `/metrics` text, each with its label names.
 fn shown(text: &str) -> BTreeMap<String, BTreeSet<String>> {
     let mut samples: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {

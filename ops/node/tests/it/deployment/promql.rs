@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Used {
     /// Maps each metric to the labels used in its selectors.
     pub metrics: BTreeMap<String, BTreeSet<String>>,
-    /// Labels of `by (...)` and `on (...)`.
+    /// The labels in the `by (...)` and `on (...)` clauses.
     pub grouped: BTreeSet<String>,
 }
 

@@ -1,5 +1,5 @@
 //! Parses the alert rules. Only a minimal subset of YAML is supported, and anything else fails the test. If `promtool`
-//! is installed, it also checks that the rules are valid and that every alert fires.
+//! is installed, the tests also use it to check that the rules are valid and that every alert fires.
 
 use std::process::Command;
 

@@ -157,7 +157,7 @@ impl NodePair {
         Self::start_with(false).await
     }
 
-    /// Starts both nodes. With `one_token` they share the admin token, as the nodes of a cluster do.
+    /// Starts both nodes. If `one_token` is true, they share the admin token, as the nodes of a cluster do.
     async fn start_with(one_token: bool) -> Self {
         let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [first, second] = &directories;
@@ -393,7 +393,7 @@ async fn standby_serves_stale_reads_from_its_own_replica() {
     let client = two.client();
     let own = client_of(&two.standby);
     client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
-    // In this test the standby has independent data, so that a value shows which node responded.
+    // In this test the standby has independent data, so the returned value shows which node responded.
     *two.link.active.lock() = ActiveNode::Here;
     own.put("twins/t", json!({"desired": {"at": "standby"}})).expect(201);
     *two.link.active.lock() = ActiveNode::There(n1());

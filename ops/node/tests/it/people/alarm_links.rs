@@ -1,4 +1,4 @@
-//! The wording of alarm e-mails, and acknowledging an alarm by an e-mail's link.
+//! Tests the wording of alarm e-mails, and acknowledging an alarm through the link in an e-mail.
 
 use serde_json::{Value, json};
 use twin_wires::mailbox::{Mail, Mailbox};

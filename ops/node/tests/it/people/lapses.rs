@@ -16,8 +16,8 @@ use crate::gateway::Store;
 use crate::http::Client;
 use crate::polling::until;
 
-/// Waits for e-mails, and returns each one's recipient and subject. A lapse's title is replaced by the
-/// alarm's name from the link.
+/// Waits for e-mails, and returns each e-mail's recipient and subject. In the subject of a lapse e-mail, the title is
+/// replaced by the alarm's name, taken from the e-mail's link.
 fn mails(mailbox: &Mailbox) -> Vec<String> {
     let line = |mail: &Mail| {
         let name = mail.link().unwrap().split('&').find_map(|pair| pair.strip_prefix("name=")).unwrap();
@@ -155,8 +155,8 @@ async fn typo_in_a_policy_notifies_its_fallback_after_a_delay_that_survives_a_re
     assert_eq!(open_alarms(&admin), ["unwatched-unrouted"]);
     assert_eq!(mails(&mailbox), ["office@chain.example Critical: unwatched-unrouted (kassel)"]);
 
-    // A policy for ovens also matches alarms of the ovens' site, but must not count as covering the lapse of an
-    // untagged fridge. That lapse must still reach the office.
+    // A policy for ovens also matches site-level alarms wherever there are ovens, but must not count as covering the
+    // lapse of an untagged fridge. That lapse must still reach the office.
     let to = json!({"address": "baker@chain.example"});
     put(
         &admin,

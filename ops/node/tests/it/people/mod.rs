@@ -37,7 +37,7 @@ fn code_for(client: &Client, mailbox: &Mailbox, address: &str) -> Value {
     json!({ "code": mails.iter().find_map(Mail::link).unwrap().strip_prefix("https://console.chain.example/#link=").unwrap() })
 }
 
-/// Signs a person in.
+/// Signs a person in by e-mail link, and returns a client with that person's token.
 fn person(client: &Client, mailbox: &Mailbox, address: &str) -> Client {
     let exchange = || post_without_token(client, "/console/token", &code_for(client, mailbox, address));
     Client { addr: client.addr, token: answered(exchange, &[201])["token"].as_str().unwrap().to_owned() }

@@ -110,7 +110,7 @@ async fn postfix_refuses_defers_and_delays_and_each_alarm_reaches_a_person() {
         raise(&admin, site);
     }
     await_error(&admin, "mail", "refused the login");
-    // Long enough for a second login attempt, if the node did not back off.
+    // Wait long enough that a node without backoff would make a second login attempt.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(postfix.count(&["SASL", "authentication failed"]), 1);
 

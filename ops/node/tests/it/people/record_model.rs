@@ -29,7 +29,7 @@ const STEPS: usize = 300;
 struct Model {
     /// Each device's place, and whether the series selects the device.
     devices: BTreeMap<&'static str, (String, bool)>,
-    /// The place, time and value of each reading for the series.
+    /// The place, time and value of each reading that the series should record.
     readings: Vec<(String, WallTime, f64)>,
 }
 

@@ -21,7 +21,8 @@ use crate::world::World;
 const NORTH: &str = "site.tags.region = 'north'";
 const CELLS: [&str; 3] = ["first", "berlin", "paris"];
 
-/// Returns, for each list, query, count and export, the set of sites visible to `client`.
+/// Runs several lists, queries, counts and an export as `client`, and returns the set of sites that appear in each
+/// result.
 fn sites_seen(client: &Client) -> Vec<BTreeSet<String>> {
     let names = |items: &[Value], member: &str| {
         items.iter().filter_map(|item| Some(item[member].as_str()?.to_owned())).collect()

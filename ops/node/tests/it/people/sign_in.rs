@@ -24,8 +24,8 @@ fn parameter<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.split(['?', '&', '#']).find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Starts an OpenID provider whose authorization code holds the ID token's payload and the UserInfo response, so that a
-/// test can make them disagree.
+/// Starts a mock OpenID provider. Its authorization code encodes both the ID token's payload and the UserInfo response,
+/// so that a test can make the two disagree.
 fn start_provider() -> SocketAddr {
     let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
     Listener::serve(move |request, mut stream| {

@@ -94,8 +94,8 @@ impl BackupAssembler {
         self.write(&end)
     }
 
-    /// Sends the backup's end mark, or the error that ended the backup early. Returns whether a complete backup was
-    /// sent.
+    /// Sends the backup's end-of-file marker, or the error that ended the backup early. Returns whether a complete
+    /// backup was sent.
     pub(super) fn close(mut self, result: Result<(), BackupAbort>) -> bool {
         let is_complete = result.is_ok();
         match result {

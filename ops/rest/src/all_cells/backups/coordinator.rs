@@ -74,11 +74,11 @@ pub(crate) async fn back_up_all_cells(
 
     actix_web::rt::spawn(async move {
         let result = Box::pin(coordinator.run(first_answer)).await;
-        // Best effort: after a timeout, an unreachable cell resumes its paused device and message transfers, and drops
-        // its point-in-time view, by itself.
+        // Best effort: an unreachable cell times out on its own, and then resumes its paused device and message
+        // transfers and drops its point-in-time view.
         drop(timeout(BACKUP_HOLD_WAIT, coordinator.signal(coordinator.open_parts(), PartStep::End)).await);
-        // Release both guards before the end mark is sent, so that a client can start the next backup as soon as it
-        // receives the mark.
+        // Release both guards before sending the end-of-file marker, so that a client can start the next backup as soon
+        // as it receives the marker.
         drop((exclusive, sites_held));
         if let Some(assembler) = Arc::into_inner(coordinator.assembler) {
             coordinator.rest.runtime.spawn_blocking(move || assembler.into_inner().close(result).then(sent));
@@ -140,7 +140,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Copies a cell, and meanwhile polls the previously copied cells for changed rows.
+    /// Copies a cell's rows, and meanwhile polls the previously copied cells for changed rows.
     async fn copy(&self, part: &Part, answer: Option<CellAnswer>) -> Result<(), BackupAbort> {
         let earlier: Vec<&Part> = self.open_parts().collect();
         let is_over = CancellationToken::new();
@@ -183,8 +183,8 @@ impl Coordinator {
             |_| failed("the cells (Raft groups) have not written their checkpoints in time: take the backup again");
         timeout(BACKUP_HOLD_WAIT, fix).await.map_err(late)??;
         self.signal(self.open_parts(), PartStep::Release).await?;
-        // Confirm that this node has led the first cell throughout. Another leader could have granted twin id claims
-        // while they were supposed to be paused.
+        // Confirm that this node has led the first cell throughout. Another leader could have granted claims of twin
+        // ids while claims were supposed to be paused.
         self.first_cell.committed_before().await.map_err(failed)?;
         let has_part = |cell: &CellId| self.parts.iter().any(|part| part.cell == *cell);
         if self.first_cell.led_term() != self.term
@@ -201,7 +201,7 @@ impl Coordinator {
         self.parts.iter().filter(|part| part.is_open.get())
     }
 
-    /// Runs a step that returns no rows on the given cells.
+    /// On each of the given cells, runs a step that returns no rows.
     async fn signal(&self, parts: impl Iterator<Item = &Part>, step: PartStep) -> Result<(), BackupAbort> {
         let answers = join_all(parts.map(|part| self.step(part, step, Bytes::new()))).await;
         answers.into_iter().try_for_each(|answer| answer.map(drop))
@@ -226,7 +226,7 @@ impl Coordinator {
         let cell = part.cell;
         let merge = move || BackupAssembler::merge(&assembler, cell, chunks, backups.key.as_ref());
         let merged = self.rest.runtime.spawn_blocking(merge);
-        // A read error can be ignored here: the assembler fails on a response without its end mark.
+        // A read error can be ignored here: the assembler rejects a response that lacks its end marker.
         while let Some(Ok(chunk)) = answer.body.next().await {
             if self.rest.closing.is_cancelled() || sender.send(chunk).await.is_err() {
                 break;

@@ -27,11 +27,11 @@ use crate::routing::forward::wanted_part;
 /// A step of a part. The variant names are part of the protocol between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum PartStep {
-    /// Begins the part, and sends all rows. A node of an earlier release also sends the part's end.
+    /// Begins the part, and sends all rows. A node running an earlier release also sends the frame that ends the part.
     Copy,
     /// Sends the rows that have changed since the copy, but only if the cell is close to its limit of tracked rows.
     Poll,
-    /// Sends the rows that have changed.
+    /// Sends the rows that have changed since this part last read them.
     CatchUp,
     /// Pauses the cell's transfers of devices and messages between sites.
     Hold,
@@ -39,7 +39,7 @@ pub(super) enum PartStep {
     FixPoint,
     /// Resumes the transfers. Refused if the pause has already timed out.
     Release,
-    /// Sends the remaining rows that changed before the fixed point in time, and the part's end.
+    /// Sends the remaining rows that changed before the fixed point in time, followed by the frame that ends the part.
     Finish,
     /// Sends the rows named in the request body, if they exist at the fixed point in time.
     Reread,
@@ -71,7 +71,7 @@ struct OpenPart {
     hold: Mutex<Option<TransferHold>>,
 }
 
-/// Returns true if the request is a backup step after the first. Only the first step needs an audit entry.
+/// Returns true if the request is for any backup step other than the first. Only the first step needs an audit entry.
 pub(crate) fn continues_backup(request: &HttpRequest) -> bool {
     PartRequest::of(request).is_some_and(|asked| asked.step != PartStep::Copy)
 }

@@ -91,7 +91,7 @@ impl SseBlock {
 /// A marker in a cell's event stream, indicating that a site has moved in from another cell.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SiteArrivalMark {
-    /// The mark's own id.
+    /// The event id of the mark itself.
     id: EventId,
     pub(super) from: CellId,
     /// The event id in the cell `from` at which the site's events end.
@@ -208,8 +208,8 @@ impl CellEventStream {
     pub(super) fn has_passed(&self, id: EventId) -> bool {
         let kept = id.kept.unwrap_or_default();
         // A cell sends its durably stored events (`kept`) before the events in its in-memory ring, so a stream that is
-        // paused at a later arrival mark counts as past `id`. Otherwise, if a site moved away and back, two streams
-        // would deadlock.
+        // paused at a later arrival mark counts as past `id`. Without this rule, two streams would deadlock after a
+        // site moved away and back.
         let paused_at = self.arrival.and_then(|arrival| arrival.id.kept);
         if paused_at.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
             return true;

@@ -63,7 +63,7 @@ impl MergedEventStream {
         self.chunk.push_str(event);
     }
 
-    /// Writes a `reset`, because a cell was removed with its stored events and the observer may have missed some.
+    /// Writes a `reset`, because the observer may have missed events that were deleted along with a removed cell.
     fn write_removal(&mut self) {
         self.knows_of_removal = true;
         self.write(&reset_event(StreamResetReason::Unknown, false));
@@ -93,7 +93,8 @@ impl MergedEventStream {
         self.write("\n");
     }
 
-    /// Writes up to about one chunk of one stream's available events. Returns whether the stream made progress.
+    /// Appends the available events of the stream at index `at`, up to about `EVENTS_CHUNK_BYTES`. Returns whether the
+    /// stream made progress.
     fn take_turn(&mut self, at: usize, context: &mut Context<'_>) -> bool {
         let until = self.chunk.len() + EVENTS_CHUNK_BYTES;
         let mut made_progress = false;
@@ -125,7 +126,7 @@ impl MergedEventStream {
         made_progress
     }
 
-    /// Whether a stream is paused at the arrival of a site from a cell that has no stream.
+    /// Returns true if a stream is paused at a site's arrival mark, and the site's previous cell has no stream.
     fn lacks_old_cell(&self) -> bool {
         let mut arrivals = self.streams.iter().filter_map(|stream| stream.arrival);
         arrivals.any(|arrival| self.streams.iter().all(|stream| stream.cell != arrival.from))

@@ -36,12 +36,12 @@ pub(crate) const EVENTS: &str = "events";
 /// Value of `PART_HEADER` that only checks whether the requested site or twin exists, and requests no events.
 pub(crate) const EXISTENCE: &str = "existence";
 
-/// Serves an observer of all cells. `home` is the cell of the requested site or twin. The other cells are observed too,
-/// because sites can move.
+/// Opens an event stream over all cells. `home` is the cell of the requested site or twin. The other cells are observed
+/// too, because sites can move.
 ///
 /// # Errors
-/// 404: there is no such site or twin. 429: there are too many observers. 503: a cell that a new observer needs is
-/// unavailable, or all cells are.
+/// 404: there is no such site or twin. 429: there are too many observers. 503: a new (not resumed) stream needs a cell
+/// that is unavailable, or all cells are unavailable.
 pub(crate) async fn observe(
     request: &HttpRequest,
     rest: &RestState,

@@ -14,8 +14,8 @@ use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
 use crate::routes::twins::history::author;
 
-/// Applies an item like the route for a single device. A new device gets its credentials, tags and desired properties
-/// in one commit.
+/// Applies an item in the same way as the corresponding single-device route. A new device gets its credentials, tags
+/// and desired properties in one commit.
 pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkItem) -> Result<(), HttpProblem> {
     let BulkItem { device, operation, json } = item;
     let bytes = REQUEST_BYTES + json.len();

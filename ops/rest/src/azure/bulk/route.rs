@@ -36,7 +36,7 @@ struct ItemError {
 
 impl ItemError {
     fn new(device: &TwinId, problem: &HttpProblem) -> Self {
-        // The C# SDK throws on an unknown error code name, such as the name for a 504.
+        // The C# SDK throws on error names that it does not know, which include the name for a 504.
         let name = if problem.status() == StatusCode::GATEWAY_TIMEOUT { "ServiceUnavailable" } else { code(problem).1 };
         Self { device_id: device.to_string(), error_code: name.to_owned(), error_status: problem.detail().to_owned() }
     }
@@ -93,8 +93,8 @@ async fn apply_here(request: &HttpRequest, rest: &RestState, items: Vec<BulkItem
     join_all(outcomes).await.into_iter().flatten().collect()
 }
 
-/// Partitions the items by cell, and sends each part to that cell's leader. New devices go to the cell of the policy's
-/// site.
+/// Partitions the items by cell, and sends each part to that cell's leader. New devices go to the cell of the access
+/// policy's site.
 async fn apply_in_all_cells(
     request: &HttpRequest,
     rest: &RestState,

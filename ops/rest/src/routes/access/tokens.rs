@@ -86,11 +86,11 @@ pub(crate) struct PostBody {
     name: String,
     /// The token's permissions.
     scope: api::Scope,
-    /// The token expires this many seconds from now, by the node's clock; never by default.
+    /// The token's lifetime in seconds, measured by the node's clock. By default, the token never expires.
     #[schema(minimum = 1, maximum = 316_224_000)]
     expires_in_seconds: Option<u64>,
-    /// Creates a shared access policy for an Azure back office, which signs requests with the token instead of sending
-    /// it. The value is the site in which the policy registers devices.
+    /// Makes the token a shared access policy for Azure's service SDKs, which use it to sign requests instead of
+    /// sending it. The value is the site in which the policy registers devices.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     azure_site: Option<String>,
     /// Limits the token to the twins of this site; deleting the site revokes the token. Not allowed with scope
@@ -134,7 +134,7 @@ pub(crate) fn session_body(session: &Session) -> api::Token {
     with_sites(own, &session.rights)
 }
 
-/// Adds the sites that the caller may currently read and steer.
+/// Adds to `token` the sites in which the caller currently has the scopes `read` and `steer`.
 fn with_sites(token: api::Token, rights: &Rights) -> api::Token {
     let ids = |reach: &SiteReach| reach.sites().map(|sites| sites.iter().map(ToString::to_string).collect());
     let read = rights.reach(TokenScope::Read);
@@ -234,8 +234,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     if let Some(site) = site.as_ref().filter(|_| scope == TokenScope::Edit) {
         let registry = rest.cluster.registry()?;
-        // Requiring the feature blocks downgrades to an earlier release, so skip it for an unknown site: such a request
-        // is refused below.
+        // Requiring the feature blocks downgrades to an earlier release, so do not require it if the site does not
+        // exist: such a request is refused below.
         if registry.cell_of_site(site)?.is_some() {
             registry.require_feature(ClusterFeature::STORE_EDITS).await?;
         }

@@ -58,7 +58,7 @@ routes! {
     }
 }
 
-/// An alarm with all that a person needs to respond.
+/// An alarm, with the context that a person needs to respond to it.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct AlarmDescription<'a> {
@@ -67,23 +67,26 @@ struct AlarmDescription<'a> {
     site_title: &'a str,
     conventions: Option<SiteConventions<'a>>,
     device_title: Option<&'a str>,
-    /// The titles of the devices in the details of an `unwatched-` alarm.
+    /// For an alarm whose name starts with `unwatched-`: the titles of the devices that the alarm's details list.
     unwatched_devices: Vec<String>,
-    /// The descriptions of the alarm's property, and of those in its details.
+    /// Descriptions of the property that the alarm concerns and of the properties in the alarm's `details`, keyed by
+    /// property name.
     #[schema(value_type = Object)]
     properties: Members,
-    /// The property's present value; null if it is unknown, the device is offline, or the alarm has ended.
+    /// The current value of the alarm's property; null if the value is unknown, the device is offline, or the alarm has
+    /// ended.
     #[schema(value_type = serde_json::Value)]
     value: Option<&'a Value>,
-    /// When the device last sent a message; null if `value` is null, and for a polled device, whose values are current.
+    /// When the device last sent a message. Null if `value` is null, or if the device is polled, since a polled
+    /// device's values are always current.
     heard_at: Option<String>,
-    /// The property's last six hours, while the alarm is open.
+    /// The readings of the alarm's property over the last six hours. Available only while the alarm is open.
     series: Option<SeriesBody<'a>>,
-    /// The alarm is open, and has no acknowledgement or a lapsed one.
+    /// Whether the alarm is open and either has not been acknowledged, or its acknowledgement has expired.
     needs_acknowledgement: bool,
-    /// The caller may acknowledge and annotate.
+    /// Whether the caller may acknowledge the alarm and add notes to it.
     may_respond: bool,
-    /// The people who have been sent an e-mail.
+    /// The people who have been notified of the alarm by e-mail.
     told: Vec<AlarmContact<'a>>,
     /// The recipient of the next escalation step.
     next: Option<AlarmContact<'a>>,
@@ -92,7 +95,7 @@ struct AlarmDescription<'a> {
 /// A recipient of an alarm's notifications.
 #[derive(Serialize, ToSchema)]
 struct AlarmContact<'a> {
-    /// Null for a plain address or a sink.
+    /// The role through which the recipient is notified; null if the recipient is an e-mail address or a sink.
     role: Option<&'a str>,
     /// Whether this recipient is the caller.
     you: bool,
@@ -193,8 +196,8 @@ impl<'a> Page<'a> {
         Ok(alarm.is_open() && alarm.takes_acknowledgement(self.rest.clock.wall(), &definitions))
     }
 
-    /// Returns the code's holder and the alarm, or `None` if the code is invalid or has expired. A code expires if the
-    /// alarm was acknowledged after the e-mail was sent and that acknowledgement has lapsed.
+    /// Returns the code's holder and the alarm, or `None` if the code is invalid or spent. A code is spent if the alarm
+    /// was acknowledged after the e-mail was sent and that acknowledgement has since expired.
     async fn check_code(&self, code: &str) -> Result<Option<(LinkHolder, ListedAlarm)>, Refusal> {
         let notification = self.cluster.automation().notification(&self.wanted.site)?;
         let Some(holder) = notification.link_holder(self.wanted.clone(), code.to_owned()).await? else {

@@ -86,13 +86,13 @@ const PAGE_DEFAULT: u64 = 100;
 #[schema(as = AlarmOccurrence)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AlarmBody<'a> {
-    /// The site.
+    /// The id of the site that the alarm belongs to.
     site: &'a str,
-    /// The twin; null for an alarm of the site itself, such as an offline gateway.
+    /// The id of the alarm's twin; null for an alarm of the site itself, such as for an offline gateway.
     device_id: Option<&'a str>,
-    /// The name of the rule, or the name that the device gave.
+    /// The alarm's name, such as the name of the rule that opened it, or the name that the device supplied.
     name: &'a str,
-    /// `device`, `rule`, `behaviour` or `system`.
+    /// What opened the alarm: `device`, `rule`, `behaviour` or `system`.
     source: &'static str,
     /// Identifies the occurrence within its twin or site.
     number: u64,
@@ -108,9 +108,9 @@ pub(crate) struct AlarmBody<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     approximate: bool,
-    /// Number of times that the alarm was raised.
+    /// Number of times that the alarm was raised during this occurrence.
     count: u64,
-    /// The device's payload, or the values that the rule read.
+    /// The payload that the device sent with the alarm, or the values that the rule read.
     #[schema(value_type = serde_json::Value)]
     details: &'a Value,
     /// Whether `details` is null because it exceeded 256 bytes.
@@ -118,8 +118,8 @@ pub(crate) struct AlarmBody<'a> {
     acknowledged: Option<api::AlarmStamp>,
     cleared: Option<api::AlarmStamp>,
     /// Why the alarm ended: `recovered`, `manual`, `edited`, `deselected`, `deleted`, `device-gone`, `superseded`,
-    /// `past` or `outside`. Only `recovered` is an all-clear. Absent while the alarm is open, and if the reason is
-    /// unknown.
+    /// `past` or `outside`. Only `recovered` means that the problem is resolved. Absent if the alarm is open or the
+    /// reason is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     ending: Option<&'static str>,
@@ -137,7 +137,7 @@ pub(crate) struct AlarmPageBody<'a> {
     items: Vec<AlarmBody<'a>>,
     /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
-    /// With `partial`: the cells that were left out. Absent if there are none.
+    /// With `partial=true`: the unavailable cells whose alarms were left out. Absent if no cell was left out.
     #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     missing: Vec<MissingCell>,

@@ -1,5 +1,5 @@
-//! Routes that upload, roll back and dry-run behaviours, and read their logs; and routes that read the behaviour of one
-//! twin and send that behaviour messages. The routes that list, read and delete behaviours are in `definitions`.
+//! Routes that upload, roll back and dry-run behaviours and read their logs, and routes that read one twin's behaviour
+//! and send messages to it. The routes that list, read and delete behaviours are in `definitions`.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

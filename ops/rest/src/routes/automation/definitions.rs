@@ -143,7 +143,8 @@ pub(super) const COLLECTIONS: [(&str, DefinitionKind); 9] = [
 /// it and write it back.
 const READ_ONLY: [&str; 6] = ["name", "revision", "cells", "endpoint", "paused", "warnings"];
 
-/// A definition: the members of its PUT request, except `url`, secrets and code, and its state.
+/// A definition and its current state. Includes the members of the PUT request that stored it, except `url`, secrets
+/// and code.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionBody<'a> {
@@ -157,7 +158,7 @@ pub(crate) struct DefinitionBody<'a> {
     /// The scheme, host and port of a sink's URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     endpoint: Option<&'a str>,
-    /// Why a sink is paused. Its items are still queued.
+    /// For a paused sink: the reason for the pause. A paused sink keeps queueing its items.
     #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<&'a str>,
     /// The key that signs a webhook's requests. Returned only by the PUT that generated it.
@@ -167,7 +168,7 @@ pub(crate) struct DefinitionBody<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<String>,
-    /// The state in each cell, by the cell's name.
+    /// The definition's state in each cell, keyed by cell name.
     cells: BTreeMap<&'a str, MaybeCellBody>,
 }
 
@@ -299,8 +300,8 @@ pub(super) async fn store(
     })
 }
 
-/// Refuses an edit or deletion of a template that would leave twins unwatched, since a template's watched property is
-/// the only record that they should be watched. `?discard=coverage` skips the check.
+/// Refuses to edit or delete a template if that would leave twins unwatched, since the template's watch is the only
+/// record that those twins should be watched. `?discard=coverage` skips the check.
 async fn check_loss(
     request: &HttpRequest,
     rest: &RestState,

@@ -38,7 +38,7 @@ pub(super) struct RuleInput {
         pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     silent_for: Option<String>,
-    /// By language (`en`, `de`, `es` or `zh`): the alarm's `title`, `instruction` and `actions`.
+    /// Translations of the alarm's `title`, `instruction` and `actions`, by language (`en`, `de`, `es` or `zh`).
     #[schema(nullable = false, value_type = Option<Object>)]
     translations: Option<()>,
     /// Merge patch of `desired`, applied when the rule starts.
@@ -49,14 +49,15 @@ pub(super) struct RuleInput {
     otherwise: Option<()>,
     #[schema(nullable = false, inline)]
     alarm: Option<RuleAlarm>,
-    /// Only with `alarm`. `true`: a selected twin that lacks a value used in `when` counts as unwatched. `false`:
-    /// coverage ignores this rule.
+    /// How coverage treats the rule; needs `alarm`. If `true`, a selected twin that lacks a value used in `when` counts
+    /// as unwatched. If `false`, coverage ignores the rule.
     #[schema(nullable = false)]
     required: Option<bool>,
-    /// `store`: the rule runs on the box that serves a twin, also while the store is offline. `cluster` by default.
+    /// Where the rule runs: `cluster`, the default, or `store`, which runs it on the box that serves the twin, even
+    /// while the store is offline.
     #[schema(nullable = false, pattern = "^(cluster|store)$")]
     run: Option<String>,
-    /// The periods of the site's local time in which the rule may start: one, or an array.
+    /// The periods in which the rule may start, in the site's local time: a single period or an array.
     #[schema(nullable = false, value_type = Option<serde_json::Value>, example = json!({"days": ["mon", "tue"], "from": "04:00", "to": "02:30"}))]
     during: Option<()>,
 }
@@ -66,13 +67,13 @@ pub(super) struct RuleInput {
 struct RuleAlarm {
     #[schema(nullable = false, pattern = "^(warning|major|critical)$")]
     severity: Option<String>,
-    /// The headline for people. `{device}` stands for the device's title.
+    /// The alarm's headline. `{device}` is replaced by the device's title.
     #[schema(nullable = false, min_length = 1, max_length = 64, example = "{device} is too warm")]
     title: Option<String>,
     /// What to do about the alarm.
     #[schema(nullable = false, min_length = 1, max_length = 400)]
     instruction: Option<String>,
-    /// Ready-made notes for the acknowledgement.
+    /// Predefined notes that a person can choose from when acknowledging the alarm.
     #[schema(nullable = false, max_items = 4)]
     actions: Option<Vec<String>>,
 }
@@ -83,8 +84,8 @@ pub(super) struct FilterInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
-    /// JSON Schema with `type`, `enum`, `minimum`, `maximum`, `maxLength`, `required`, `properties` and
-    /// `additionalProperties`.
+    /// A JSON Schema for `desired`. The supported keywords are `type`, `enum`, `minimum`, `maximum`, `maxLength`,
+    /// `required`, `properties` and `additionalProperties`.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
     /// JSON Schema for `tags`, with the same keywords as `desired`.
@@ -98,7 +99,7 @@ pub(super) struct FilterInput {
 /// Supplies default values for new twins, describes their properties for display, and admits new devices.
 #[derive(ToSchema)]
 pub(super) struct TemplateInput {
-    /// Selects the twins by a pattern, with one `*` and one `{site}` at most. Only a pattern that ends in `@{site}`
+    /// Selects the twins by an id pattern, with at most one `*` and one `{site}`. Only a pattern that ends in `@{site}`
     /// selects boxes.
     #[schema(nullable = false, example = "{site}-fridge-*")]
     id: Option<String>,
@@ -118,20 +119,20 @@ pub(super) struct TemplateInput {
     /// Lets the first call or message to a matching id create its twin. Needs `admit`.
     #[schema(nullable = false)]
     create: Option<bool>,
-    /// Turns the devices' telemetry, and messages by HTTP, into reported values: `reported`, `except`, `values`,
-    /// `invalid`, `valid`, `time`, `zone`, `each`, `history`, `expect`, `twin` and `preset`.
+    /// Maps the devices' telemetry and HTTP messages to reported values. Its members are `reported`, `except`,
+    /// `values`, `invalid`, `valid`, `time`, `zone`, `each`, `history`, `expect`, `twin` and `preset`.
     #[schema(nullable = false, value_type = Option<Object>)]
     messages: Option<()>,
-    /// By language (`en`, `de`, `es` or `zh`): `title`, and `properties` with `title`, `labels` and a `watch`'s
-    /// `instruction` and `actions`.
+    /// Translations by language (`en`, `de`, `es` or `zh`): the template's `title`, and under `properties` each
+    /// property's `title` and `labels`, and the `instruction` and `actions` of its `watch`.
     #[schema(nullable = false, value_type = Option<Object>)]
     translations: Option<()>,
     /// The heading under which the console lists the devices.
     #[schema(nullable = false, max_length = 64)]
     title: Option<String>,
-    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels`, `list`,
-    /// `absolute`, `maxAge` and `watch`, each optional. `watch` is a boolean, or an object with `for`, `severity`,
-    /// `critical`, `valid`, `during`, `instruction` and `actions`.
+    /// A description of each property, with the optional members `title`, `unit`, `decimals`, `min`, `max`, `minTag`,
+    /// `maxTag`, `limitRange`, `labels`, `list`, `absolute`, `maxAge` and `watch`. `watch` is a boolean, or an object
+    /// with `for`, `severity`, `critical`, `valid`, `during`, `instruction` and `actions`.
     #[schema(nullable = false, value_type = Option<Object>)]
     properties: Option<()>,
 }
@@ -161,8 +162,8 @@ struct ConfigEffects {
     /// The tags of the sites that are new or whose tags change, by site.
     #[schema(nullable = false, value_type = Option<Object>)]
     site_tags: Option<()>,
-    /// Assumed changes of twins. `tags` maps each twin id to a merge patch, or to null for a deleted twin. The ids
-    /// `after` and `through` limit the audit to a range of twins.
+    /// Changes to twins that the audit assumes. `tags` maps each twin id to a merge patch, or to null for a deleted
+    /// twin. `after` and `through` limit the audit to a range of twin ids.
     #[schema(nullable = false, value_type = Option<Object>)]
     twins: Option<()>,
     /// The gateways that would be removed, each as `SITE/NAME`.
@@ -182,7 +183,7 @@ struct ConfigDefinition {
     /// The collection, such as `rules`.
     kind: String,
     name: String,
-    /// The body of the definition's PUT.
+    /// The definition, as in the body of its PUT request.
     #[schema(value_type = Object)]
     definition: (),
 }
@@ -215,7 +216,7 @@ pub(super) struct SeriesInput {
     /// Rounds values to this many decimal places, which makes them smaller to store; exact by default.
     #[schema(nullable = false, maximum = 6)]
     decimals: Option<u8>,
-    /// Selects only the twins that have a watch of the property. Set for the series that a watch has created.
+    /// Selects only the twins that have a watch on the property. True for a series that a watch created.
     #[schema(nullable = false)]
     watched_only: Option<bool>,
 }
@@ -237,11 +238,12 @@ pub(super) struct SinkInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
-    /// Any of `alarm`, `event` and `reminder`. Without `send`, a sink with `readings` sends no alarms, and any other
-    /// sends only alarms.
+    /// What the sink sends: any of `alarm`, `event` and `reminder`. By default, a sink sends only alarms, or none of
+    /// the three if it has `readings`.
     #[schema(nullable = false)]
     send: Option<Vec<String>>,
-    /// Whether a person reads the alarms that the sink sends. True by default for `alertmanager` and `chat`.
+    /// Whether the sink's alarms count as reaching a person, for coverage. True by default for `alertmanager` and
+    /// `chat`.
     #[schema(nullable = false)]
     pages: Option<bool>,
     /// Reported properties to send whenever they are reported.
@@ -250,7 +252,7 @@ pub(super) struct SinkInput {
     /// The reported property that holds the time of a reading.
     #[schema(nullable = false)]
     time: Option<String>,
-    /// The sender's address of an e-mail sink, whose `url` begins with `smtp://` or `smtps://`.
+    /// The sender address of an e-mail sink (a sink whose `url` begins with `smtp://` or `smtps://`).
     #[schema(nullable = false)]
     from: Option<String>,
     /// The topic of an MQTT sink; `twinmesh/{site}/{twin}/{type}` by default.
@@ -269,10 +271,10 @@ pub(super) struct SinkInput {
     /// in `--sink-hosts`.
     #[schema(nullable = false, max_length = 2048)]
     token_url: Option<String>,
-    /// The application's id at `tokenUrl`.
+    /// The OAuth 2 client id to present to `tokenUrl`.
     #[schema(nullable = false)]
     client_id: Option<String>,
-    /// The application's secret. Never returned. If omitted, a sink with the same `url` and `tokenUrl` keeps its
+    /// The OAuth 2 client secret. Never returned. If omitted, a sink with the same `url` and `tokenUrl` keeps its
     /// secret.
     #[schema(nullable = false, max_length = 2048)]
     client_secret: Option<String>,
@@ -285,14 +287,15 @@ pub(super) struct SinkInput {
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EditPolicyInput {
-    /// JSON pointers to the desired properties that the store may edit, such as `/price`; none in a new site.
+    /// JSON pointers to the desired properties that the store may edit, such as `/price`. A new site starts with none.
     #[schema(nullable = false, max_items = 16)]
     editable: Option<Vec<String>>,
-    /// JSON pointers to the desired properties that guard a person's edit: it is overruled if one has changed
-    /// meanwhile. `/sku` in a new site.
+    /// JSON pointers to the desired properties that act as guards: a person's edit is overruled if a guard has changed
+    /// in the meantime. A new site starts with `/sku`.
     #[schema(nullable = false, max_items = 16)]
     guards: Option<Vec<String>>,
-    /// How long a box accepts handhelds' tokens while offline, from an hour to 7 days; `P7D` in a new site.
+    /// How long an offline box accepts the tokens of handheld terminals, from an hour to 7 days. A new site starts with
+    /// `P7D`.
     #[schema(
         nullable = false,
         max_length = 32,
@@ -339,11 +342,11 @@ pub(super) struct BehaviourInput {
     /// The other sites whose messages are accepted, or `["*"]` for all; none by default.
     #[schema(nullable = false)]
     from_sites: Option<Vec<String>>,
-    /// Whether the gateways of a twin's site may call it; false by default.
+    /// Whether the gateways of a twin's site may call the behaviour; false by default.
     #[schema(nullable = false)]
     from_gateways: Option<bool>,
-    /// `cluster`, the default, or `store`: on the box that serves the twin, for the causes `reported` (the default),
-    /// `event`, `call` and `method`.
+    /// Where the code runs: `cluster`, the default, or `store`, on the box that serves the twin. A store behaviour
+    /// supports the triggers `reported` (the default), `event`, `call` and `method`.
     #[schema(nullable = false)]
     run: Option<String>,
     /// The code's file name, shown in error messages.
@@ -392,7 +395,7 @@ pub(super) struct BehaviourTestInput {
     /// A call, with `name`, `payload` and `caller`.
     #[schema(nullable = false, value_type = Option<Object>)]
     call: Option<()>,
-    /// The outcome of an invoked method, with `name`, and `status` and `payload` or `error`.
+    /// The outcome of an invoked method, with `name` and either `status` and `payload`, or `error`.
     #[schema(nullable = false, value_type = Option<Object>)]
     method: Option<()>,
 }

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 pub(super) struct RoleInput {
     #[schema(pattern = "^(read|steer|operate)$")]
     scope: String,
-    /// `all`, or a condition on sites. Optional if every member is a pattern.
+    /// The sites to which the role applies: `all`, or a condition on sites. Optional if every member is a pattern.
     #[schema(nullable = false, example = "site.tags.region = 'north'")]
     sites: Option<String>,
     /// The members' e-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives each matching address the
@@ -36,7 +36,7 @@ pub(super) enum ClaimValue {
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SignInInput {
-    /// The console's address. The provider's redirect URI is this, followed by `/sign-in/callback`.
+    /// The console's URL. The identity provider's redirect URI is this URL followed by `/sign-in/callback`.
     console_url: String,
     /// The contact that is shown to a person who has no role.
     #[schema(nullable = false)]
@@ -49,7 +49,8 @@ pub(super) struct SignInInput {
     issuer: Option<String>,
     #[schema(nullable = false)]
     client_id: Option<String>,
-    /// Never returned. If omitted, the same client of the same issuer keeps its secret.
+    /// The client secret for the identity provider. Never returned. If omitted, the stored secret is kept as long as
+    /// `issuer` and `clientId` are unchanged.
     #[schema(nullable = false)]
     client_secret: Option<String>,
     /// Scopes to request besides `openid`, `email` and `profile`.
@@ -70,13 +71,13 @@ pub(super) struct PolicyInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
-    /// The names of the alarms; all by default.
+    /// The names of the alarms that the policy applies to; all by default.
     #[schema(nullable = false)]
     alarms: Option<Vec<String>>,
     /// The names of alarms to leave out.
     #[schema(nullable = false)]
     except: Option<Vec<String>>,
-    /// Any of `warning`, `major` and `critical`; all by default.
+    /// The severities that the policy applies to: any of `warning`, `major` and `critical`; all by default.
     #[schema(nullable = false)]
     severity: Option<Vec<String>>,
     #[schema(inline)]
@@ -125,13 +126,13 @@ pub(super) struct NoteInput {
     note: Option<String>,
 }
 
-/// A mute. It needs `for` or `until`, at most seven days ahead.
+/// A mute. It needs `for` or `until`, and must end within seven days.
 #[derive(ToSchema)]
 pub(super) struct MuteInput {
-    /// A duration in ISO 8601.
+    /// How long the mute lasts, as an ISO 8601 duration.
     #[schema(nullable = false, example = "PT2H")]
     r#for: Option<String>,
-    /// A time in RFC 3339.
+    /// When the mute ends, as an RFC 3339 time.
     #[schema(nullable = false)]
     until: Option<String>,
     #[schema(min_length = 1, example = "cleaning")]

@@ -1,4 +1,4 @@
-//! Routes that ingest devices' messages by HTTP, list the messages that were not accepted, and show which template maps
+//! Routes that ingest device messages over HTTP, list the messages that were not accepted, and show which template maps
 //! a twin's messages.
 
 use actix_web::http::StatusCode;

@@ -59,7 +59,7 @@ struct ReportNames {
     items: Vec<String>,
 }
 
-/// A site's report. Its times are local, with their offset.
+/// A site's report. Times are in the site's local time, with their UTC offset.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Report)]
 #[serde(rename_all = "camelCase")]
@@ -75,7 +75,7 @@ pub(super) struct ReportBody<'a> {
     until: String,
     /// The longest time without readings that is not shown as a gap, in ISO 8601.
     gap: String,
-    /// The local days.
+    /// The dates that the report covers, in the site's local time.
     pub(super) days: &'a [String],
     /// One entry for each place (a device and those that it replaced), ordered by the id of the place's latest device.
     /// A device that has been in several places appears once for each, oldest first.
@@ -90,13 +90,13 @@ pub(super) struct ReportBody<'a> {
     pub(super) removals: Vec<DeviceNoteBody<'a>>,
     /// The changes of limits and offsets, and the moves between sites, oldest first.
     pub(super) adjustments: Vec<DeviceNoteBody<'a>>,
-    /// The periods in which the site was planned or closed.
+    /// The periods in which the site's state was `planned` or `closed`.
     pub(super) closures: Vec<ClosureBody<'a>>,
     /// The periods whose readings, alarms and notes were lost by restoring a backup, oldest first.
     pub(super) restores: Vec<GapBody>,
 }
 
-/// A period in which a site was planned or closed.
+/// A period in which a site's state was `planned` or `closed`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportClosure)]
 pub(super) struct ClosureBody<'a> {
@@ -104,7 +104,7 @@ pub(super) struct ClosureBody<'a> {
     pub(super) state: &'static str,
     pub(super) from: String,
     pub(super) until: String,
-    /// The devices whose alarms notified nobody: a condition, or `all`.
+    /// The devices whose alarms notified nobody during this period: a condition that selects them, or `all`.
     pub(super) off: Option<&'a str>,
     pub(super) by: &'a str,
 }
@@ -127,7 +127,7 @@ pub(super) struct FormerTitleBody<'a> {
     pub(super) until: String,
 }
 
-/// A device's removal from alarm rules, or its adjustment.
+/// A device's removal from alarm rules, or an adjustment such as a change of its limits.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportDeviceNote)]
 #[serde(rename_all = "camelCase")]
@@ -136,19 +136,19 @@ pub(super) struct DeviceNoteBody<'a> {
     pub(super) at: String,
     /// The person or token that made the change.
     pub(super) by: &'a str,
-    /// The action and its effect.
+    /// A description of the change and its effect.
     pub(super) text: &'a str,
 }
 
-/// A device, together with those that it has replaced.
+/// A device, together with the devices that it has replaced.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportDevice)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DeviceBody<'a> {
     pub(super) device_id: &'a str,
-    /// The title at the period's end.
+    /// The device's title at the end of the period.
     pub(super) title: Option<&'a str>,
-    /// The titles that were changed within the period, oldest first.
+    /// The former titles that were replaced within the period, oldest first.
     pub(super) former_titles: Vec<FormerTitleBody<'a>>,
     /// When the place's record begins, if that is within the period.
     pub(super) installed_at: Option<String>,
@@ -170,7 +170,7 @@ pub(super) struct DeviceBody<'a> {
     pub(super) outside_minutes: Vec<u64>,
     /// The limits from the device's tags or templates, oldest first.
     pub(super) limits: Vec<LimitBody>,
-    /// The gaps, oldest first.
+    /// The periods without readings, oldest first.
     pub(super) gaps: Vec<GapBody>,
     /// The alarms that were open in the period, oldest first.
     pub(super) alarms: Vec<AlarmBody<'a>>,
@@ -184,7 +184,7 @@ pub(super) struct DeviceBody<'a> {
 pub(super) struct GapBody {
     pub(super) from: String,
     pub(super) until: String,
-    /// `outage`, `fault`, `expiry`, `restore`, `excluded`, `closed` or `unknown`.
+    /// The cause of the gap: `outage`, `fault`, `expiry`, `restore`, `excluded`, `closed` or `unknown`.
     pub(super) cause: &'static str,
 }
 

@@ -35,20 +35,20 @@ routes! {
 pub(crate) struct RuleTestBody<'a> {
     /// Number of twins that `where` selects.
     matches: u64,
-    /// Selected twins for which the condition holds now, ignoring `for`.
+    /// Number of selected twins for which the condition holds now, ignoring `for`.
     holds_now: u64,
-    /// Selected twins for which the condition is unknown, because a value is missing or has a different type.
+    /// Number of selected twins for which the condition is unknown, because a value is missing or has a different type.
     unknown: u64,
     /// Up to ten twins for which the condition holds.
     examples: &'a [String],
-    /// Other rules that write one of the same properties of one of the same twins.
+    /// Other rules that write the same property of the same twin as this rule.
     conflicts: Vec<&'a str>,
-    /// Up to ten properties that a store rule writes and that a site of its twins may not edit, such as
+    /// Up to ten properties that a store rule writes but that are not editable in the site of a selected twin, such as
     /// `/fan in store-17`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_editable: Vec<&'a str>,
-    /// Up to ten twins for which a store rule would not run, because their gateway is not `twin-agent`, or they have
-    /// none.
+    /// Up to ten twins for which a store rule would not run, because they have no gateway or their gateway is not
+    /// `twin-agent`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_agent: Vec<&'a str>,
     /// Likely mistakes in the conditions, such as versions that are compared as text.

@@ -42,9 +42,9 @@ struct Vocabulary<'a> {
     /// The templates that describe properties, ordered by name. If several set the same member of a description, the
     /// first one wins. The description of a binding limit has `binding: true`.
     templates: Vec<TemplateTexts<'a>>,
-    /// The alarms of rules, by name.
+    /// The display texts of each rule's alarm, by rule name.
     alarms: BTreeMap<String, AlarmTexts>,
-    /// The property of each series that has a report.
+    /// The recorded property of each series that has a report, by series name.
     series: BTreeMap<String, String>,
     /// The sites, by id.
     sites: BTreeMap<String, SiteConventions<'a>>,
@@ -55,11 +55,11 @@ struct Vocabulary<'a> {
 struct TemplateTexts<'a> {
     name: &'a str,
     title: Option<String>,
-    /// The pattern of ids.
+    /// The template's pattern for twin ids.
     id: Option<&'a str>,
     /// The template's `where`.
     condition: Option<&'a str>,
-    /// A query condition that holds for all ids of the pattern, and possibly for others.
+    /// A query condition that selects every twin whose id matches the pattern, and possibly other twins.
     candidates: Option<String>,
     #[schema(value_type = Object)]
     properties: Members,
@@ -71,7 +71,7 @@ pub(super) struct AlarmTexts {
     /// The headline, in which `{device}` stands for the device's title.
     title: Option<String>,
     instruction: Option<String>,
-    /// Ready-made notes for the acknowledgement.
+    /// Predefined notes that a person can choose from when acknowledging the alarm.
     actions: Vec<String>,
     /// The first reported property that the rule reads.
     property: Option<String>,

@@ -91,7 +91,7 @@ pub(crate) struct ExportedTwin {
     /// The reported properties, without metadata.
     #[schema(value_type = Object)]
     reported: (),
-    /// With `history=true`: the twin's history up to this version, oldest first.
+    /// The twin's history up to this version, oldest first. Present only with `history=true`.
     #[schema(value_type = Option<Vec<EntryBody<'_>>>)]
     history: (),
 }

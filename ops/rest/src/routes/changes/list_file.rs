@@ -75,7 +75,7 @@ const MEDIA_TYPES: [&str; 5] = [
 ];
 const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMarker"];
 
-/// The options that override how a list is read.
+/// Options that override how a list file is parsed.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
 #[expect(dead_code, reason = "documents parameters that are read by hand")]
@@ -84,14 +84,14 @@ struct ListParameters {
     /// `decimal-comma`, `boolean`, `day-first`, `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all
     /// value columns without a setting.
     column: Option<Vec<String>>,
-    /// The sheet of an xlsx file.
+    /// The sheet to read from an xlsx file.
     sheet: Option<String>,
     /// The encoding of a CSV file, such as `windows-1250`.
     encoding: Option<String>,
     /// The decimal mark for columns in which it is ambiguous.
     #[param(pattern = "^(point|comma)?$")]
     decimal: Option<String>,
-    /// The cell text that removes a property.
+    /// The text that, in a table cell, marks a property for removal.
     remove_marker: Option<String>,
 }
 

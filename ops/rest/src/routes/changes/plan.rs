@@ -60,8 +60,8 @@ pub(crate) struct PlanBody {
         pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     settle: Option<String>,
-    /// How long a wave that has passed waits before `next` and `halt` judge it again, as an ISO 8601 duration of at
-    /// most 30 days; none by default. Needs at least two waves.
+    /// The soak time: how long to wait after a wave has passed before checking `next` and `halt` again. An ISO 8601
+    /// duration of at most 30 days; none by default. Needs at least two waves.
     #[schema(
         example = "PT10M",
         max_length = 32,
@@ -70,18 +70,18 @@ pub(crate) struct PlanBody {
     soak: Option<String>,
     /// Pauses before each wave after the first, until `POST /api/v1/changes/{id}/approve`. Needs at least two waves.
     approve: Option<bool>,
-    /// Sends the uploaded content that `desired` names to each wave's gateways before the wave's twins are patched, and
-    /// waits for them at most this long. An ISO 8601 duration of at most 30 days.
+    /// Prefetches the uploaded content that `desired` references to each wave's gateways before the wave's twins are
+    /// patched. The value is the longest wait for the downloads, as an ISO 8601 duration of at most 30 days.
     #[schema(
         example = "PT6H",
         max_length = 32,
         pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     prefetch: Option<String>,
-    /// A query condition. A patched twin counts as applied only while it matches.
+    /// A query condition. A patched twin counts as applied only while it matches the condition.
     #[schema(min_length = 1, max_length = 8000, example = "properties.reported.version = '2.1'")]
     applied_if: Option<String>,
-    /// A query condition. A patched twin counts as rejected while it matches.
+    /// A query condition. A patched twin counts as rejected while it matches the condition.
     #[schema(min_length = 1, max_length = 8000, example = "properties.reported.selfTest.passed = false")]
     failed_if: Option<String>,
 }

@@ -44,9 +44,9 @@ pub(crate) struct PreviewBody<'a> {
     sites: u64,
     /// The size of each wave.
     waves: Vec<api::ChangeWaveSize>,
-    /// Twins that already have the values.
+    /// Number of twins that already have the values.
     unchanged: u64,
-    /// Twins for which a filter or a document rule would refuse the patch.
+    /// Number of twins for which a filter or a document rule would refuse the patch.
     refused: u64,
     /// Up to five of the refused twins, with reasons.
     #[schema(inline)]
@@ -55,7 +55,8 @@ pub(crate) struct PreviewBody<'a> {
     examples: Vec<ExampleBody<'a>>,
     /// Up to five twins in which a desired number would change by the largest factor, the largest first.
     largest: Vec<ExampleBody<'a>>,
-    /// A suggestion if `where` selects no twins: the condition with numbers and strings swapped, if that matches any.
+    /// If `where` selects no twins: a variant of the condition that does select twins, with numbers quoted or quoted
+    /// values unquoted.
     #[schema(inline)]
     suggestion: Option<api::Suggestion>,
     /// Likely mistakes in the conditions, such as versions that are compared as text.

@@ -151,7 +151,7 @@ fn next_chunk(backup: &mut Backup, cell: &CellHandle, runtime: &Handle) -> Resul
     backup.next_chunk()
 }
 
-/// Streams a backup of the chunks that `next` returns. `next` may block. For `keys` and `files`, see [`begin`].
+/// Streams a backup made of the chunks that `next` returns. `next` may block. For `keys` and `files`, see [`begin`].
 pub(crate) async fn respond(
     request: &HttpRequest,
     rest: &Data<RestState>,

@@ -146,7 +146,7 @@ fn cell_body(view: CellView) -> api::Cell {
 #[schema(as = NewCell)]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct AddBody {
-    /// Letters, digits, dots, dashes and underscores.
+    /// The cell's name, made of letters, digits, dots, dashes and underscores.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
     name: String,
     /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to a node that leads no other cell.
@@ -227,7 +227,7 @@ async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 #[schema(as = BalanceSwitch)]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct BalanceBody {
-    /// Whether cells are added, and sites are moved for load.
+    /// Whether the cluster automatically adds cells and moves sites to balance the load.
     enabled: bool,
 }
 

@@ -19,7 +19,7 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 
-/// The latest backup that counts, or from which the cluster was restored.
+/// The latest completed backup, or the backup from which the cluster was restored.
 #[derive(serde::Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct LastBackup {

@@ -225,12 +225,13 @@ async fn erase(rest: &RestState, name: &str, may_leave_two: bool) -> Result<Resu
     })
 }
 
-/// The request body for letting a node leave.
+/// The request body for making a node leave the cluster.
 #[derive(ToSchema)]
 #[schema(as = NodeLeave, rename_all = "camelCase")]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct LeaveBody {
-    /// Allows that only two nodes stay. Only one of them votes, and writes stop if it fails.
+    /// Allows the node to leave even if only two nodes remain. Only one of the two then votes, and writes stop if that
+    /// node fails.
     leave_two: Option<bool>,
 }
 

@@ -75,11 +75,11 @@ pub(crate) struct ContentBody {
     signature: Option<String>,
     /// Whether nodes serve the content without a token.
     public: bool,
-    /// The content was uploaded with `keep`, and is never garbage-collected.
+    /// Whether the content was uploaded with `keep`, and so is never garbage-collected.
     keep: bool,
-    /// The content is about to be garbage-collected.
+    /// Whether the content is about to be garbage-collected.
     hidden: bool,
-    /// Consecutive daily scans that found the content neither referenced nor downloaded.
+    /// Number of consecutive daily scans that found the content neither referenced nor downloaded.
     unnamed_scans: u32,
 }
 
@@ -120,7 +120,7 @@ pub(crate) struct ContentList {
 pub(crate) struct ContentStatus {
     /// The content.
     content: ContentBody,
-    /// All nodes, by name.
+    /// Each node's copy of the content, ordered by node name.
     nodes: Vec<ContentCopy>,
 }
 

@@ -182,10 +182,12 @@ pub(crate) struct AcceptBody {
     /// The gateway's name in its site.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
-    /// The box's public key. If absent, the serial number binds to the first key that comes with a valid invitation.
+    /// The box's public key. If absent, the serial number is bound to the first key that is presented with a valid
+    /// invitation.
     #[schema(min_length = 64, max_length = 64, pattern = r"^[0-9A-Fa-f]+$")]
     key: Option<String>,
-    /// Let the box take over an existing gateway with its twin and devices. The gateway's key is revoked at once.
+    /// Lets the box take over an existing gateway, with its twin and devices. The gateway's previous key is revoked
+    /// immediately.
     replace: Option<bool>,
 }
 

@@ -90,7 +90,7 @@ pub(crate) struct UseBody {
     /// `read` waits up to 10 s for bytes from the target, `write` sends `data`, `finish` sends EOF to the target, and
     /// `close` closes the tunnel.
     action: String,
-    /// Up to 20 KiB, in base64.
+    /// The bytes that `write` sends: up to 20 KiB, in base64.
     data: Option<String>,
 }
 

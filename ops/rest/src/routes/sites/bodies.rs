@@ -22,25 +22,26 @@ pub(crate) struct PutBody {
     /// Display name; unchanged if absent. If null or empty, the site's id is shown.
     #[schema(max_length = 100, example = "Kassel Harbour")]
     title: Option<String>,
-    /// Strings, numbers and booleans, which replace all tags; unchanged if absent.
+    /// Replaces all of the site's tags; unchanged if absent. The values may be strings, numbers or booleans.
     #[schema(value_type = Option<Object>, example = json!({"region": "north"}))]
     tags: Option<()>,
     /// An IANA time zone; unchanged if absent. If null, the site has none, and uses UTC.
     #[schema(example = "Europe/Berlin")]
     time_zone: Option<String>,
-    /// Omitted members stay unchanged, and null removes a member. `closed` without `off` suppresses no notifications.
+    /// The site's opening date and closures. Omitted members stay unchanged, and null removes a member. A closure
+    /// (`closed`) suppresses notifications only if `off` is set.
     #[schema(nullable = false)]
     calendar: Option<api::SiteCalendar>,
-    /// Unchanged if absent; `registered` for a new site.
+    /// Which devices may have a twin in the site. Unchanged if absent; `registered` for a new site.
     enrolment: Option<api::Enrolment>,
-    /// Unchanged if absent; `replace` for a new site.
+    /// What happens if two gateways connect with the same credentials. Unchanged if absent; `replace` for a new site.
     credential_conflict: Option<api::CredentialConflict>,
-    /// Unchanged if absent; `on` for a new site.
+    /// Whether the site's system alarms are enabled. Unchanged if absent; `on` for a new site.
     system_alarms: Option<api::SystemAlarms>,
     /// How the site's gateways reach the nodes; unchanged if absent.
     uplink: Option<UplinkPutBody>,
-    /// The requested placement of the site. A site in another cell starts moving. By default a new site goes to the
-    /// cell with the fewest sites other than `first`, or to `first` if that is the only cell.
+    /// The requested placement of the site. If the site is currently in another cell, it starts moving. By default, a
+    /// new site goes to the cell that has the fewest sites; the cell `first` is chosen only if it is the only cell.
     place: Option<PlacePutBody>,
 }
 
@@ -75,7 +76,7 @@ pub(super) fn place_body(PlacementView { cell, node, since, moving, reason, by }
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[schema(as = UplinkPut)]
 pub(crate) struct UplinkPutBody {
-    /// Unchanged if absent; `each` for a new site.
+    /// Whether the gateways connect separately or share one uplink. Unchanged if absent; `each` for a new site.
     mode: Option<api::UplinkMode>,
     /// The preferred gateway for holding the shared uplink; null for no preference.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]

@@ -150,12 +150,12 @@ pub(crate) struct CredentialsBody {
     /// The gateway's name.
     name: String,
     product_key: String,
-    /// The seed of the gateway's Ed25519 key pair, in base64; absent with a certificate.
+    /// The seed of the gateway's Ed25519 key pair, in base64; absent if the gateway uses a certificate.
     secret: Option<String>,
-    /// The file with the gateway's certificate, relative to this file unless the name is absolute; absent with a
+    /// The path of the gateway's certificate file, absolute or relative to this file; absent if the gateway uses a
     /// secret.
     certificate_file: Option<String>,
-    /// The file with the certificate's private key, relative to this file unless the name is absolute; absent with a
+    /// The path of the certificate's private key file, absolute or relative to this file; absent if the gateway uses a
     /// secret.
     key_file: Option<String>,
     /// PEM text of the node's CA.

@@ -85,10 +85,11 @@ routes! {
 #[serde(deny_unknown_fields)]
 #[schema(as = GroupCredentialPut)]
 pub(crate) struct PutBody {
-    /// The ids that the credential admits. One `*` stands for any text, and one `{site}` for the device's site.
+    /// A pattern for the device ids that the credential admits. It may contain one `*`, which matches any text, and one
+    /// `{site}`, which stands for the device's site.
     #[schema(min_length = 1)]
     ids: String,
-    /// The sites whose devices it admits; all sites by default.
+    /// The sites whose devices the credential admits; all sites by default.
     #[schema(max_items = 1000)]
     sites: Option<Vec<String>>,
     /// A group key of 16 to 64 bytes, in base64. A device's key is the HMAC-SHA256 of its id under this key.
@@ -97,15 +98,17 @@ pub(crate) struct PutBody {
     ca: Option<String>,
 }
 
-/// The twins whose ids and sites a group credential covers.
+/// Counts of the twins that match a group credential's id pattern and sites.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct GroupDeviceCounts {
-    /// Devices with an imported key or thumbprint that follows a group.
+    /// Number of devices with an imported key or thumbprint that follows a group credential, and so can be revoked with
+    /// it.
     imported: u64,
-    /// Twins without credentials.
+    /// Number of twins without credentials.
     without_credentials: u64,
-    /// Devices with a credential that follows no group. One with two credentials may also count as `imported`.
+    /// Number of devices with a credential that follows no group. A device with two credentials may also count as
+    /// `imported`.
     own: u64,
     /// False if the counts are lower bounds, because a cell did not answer or counting took too long.
     complete: bool,

@@ -56,7 +56,8 @@ pub(crate) struct SummaryBody<'a> {
     pub(crate) counted_at: Option<&'a str>,
     /// The sites, ordered by id.
     pub(crate) sites: &'a [SiteSummaryBody],
-    /// With `partial`: the unavailable cells whose data is missing from the result. Absent if there are none.
+    /// The unavailable cells whose data is missing from the result of a request with `partial`. Absent if no cell is
+    /// missing.
     #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub(crate) missing: Vec<MissingCell>,
@@ -74,8 +75,8 @@ pub(crate) struct SiteSummaryBody {
     gateways: usize,
     /// Number of connected gateways.
     connected: usize,
-    /// The earliest last-seen time of the offline gateways, or the latest if all are offline. Null if none is offline,
-    /// or none of them has been seen since this node became the leader.
+    /// The earliest last-seen time among the offline gateways, or the latest if all of the site's gateways are offline.
+    /// Null if no gateway is offline, or if no offline gateway has been seen since this node became the leader.
     #[schema(format = DateTime)]
     away_since: Option<String>,
     /// Messages in the gateways' outboxes, as last reported.
@@ -87,12 +88,12 @@ pub(crate) struct SiteSummaryBody {
     pub(crate) twins: Option<TwinCountsBody>,
     /// The site's problems, the worst first. A site is healthy if it has none and `twins` is not null.
     problems: Vec<api::SiteProblem>,
-    /// With `gatewayTitle`: the matching gateways.
+    /// The gateways whose title matches the parameter `gatewayTitle`, if it is given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     gateways_found: Vec<GatewayTitleBody>,
-    /// The gateways that have a title. Used only for searches, because those of all sites are too many to send to every
-    /// client.
+    /// The gateways that have a title. Used only for searches, because the titled gateways of all sites are too many to
+    /// send to every client.
     #[serde(skip)]
     titled: Arc<[GatewayTitleBody]>,
 }
@@ -143,7 +144,7 @@ pub(crate) struct TwinCountsBody {
     rejected_device_id: Option<String>,
     /// Twins with an alarm from the last 24 hours that has not been cleared by a later `info` alarm with the same name.
     alarms: u64,
-    /// The newest of these alarms.
+    /// The newest of the alarms counted in `alarms`.
     latest_alarm: Option<SiteAlarmBody>,
     /// Twins whose device is declared offline, or has sent messages before and is now disconnected.
     offline: u64,
@@ -153,7 +154,7 @@ pub(crate) struct TwinCountsBody {
     mqtt: u64,
     /// Twins whose device is connected over MQTT now.
     mqtt_connected: u64,
-    /// Twins that are not watched, by the cause of the lapse. Absent if there are none.
+    /// Number of unwatched twins, by the cause of their coverage lapse. Absent if no twin has a lapse.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
     unwatched: BTreeMap<String, u64>,

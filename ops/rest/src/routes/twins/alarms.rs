@@ -47,7 +47,8 @@ pub(crate) struct AlarmsBody<'a> {
 #[schema(as = Alarm)]
 #[serde(rename_all = "camelCase")]
 struct AlarmBody<'a> {
-    /// Increases by one with each alarm of the twin. Alarms before the first listed number have been evicted.
+    /// A sequence number that increases by one with each alarm of the twin. Alarms before the first listed number have
+    /// been evicted.
     number: u64,
     /// The alarm's name.
     name: &'a str,
@@ -55,7 +56,8 @@ struct AlarmBody<'a> {
     severity: &'static str,
     /// Name of the gateway that raised the alarm, which may no longer serve the device.
     gateway: &'a str,
-    /// When the alarm was raised, by the gateway's clock. For the gateway `cluster`, that is the time of the readings.
+    /// When the alarm was raised, by the gateway's clock. If `gateway` is `cluster`, this is the time of the readings
+    /// behind the alarm.
     raised_at: String,
     /// When the node received the alarm, by the node's clock.
     at: String,

@@ -146,10 +146,10 @@ pub(crate) struct PutBody {
 #[serde(deny_unknown_fields)]
 #[schema(as = TwinPatch)]
 pub(crate) struct PatchBody {
-    /// Merged into tags; null empties them.
+    /// A merge patch of `tags`; null clears all tags.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
-    /// Merged into desired; null empties it.
+    /// A merge patch of `desired`; null clears all desired properties.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
 }
@@ -161,7 +161,8 @@ pub(crate) struct PageBody<'a> {
     twins: Vec<TwinBody<'a>>,
     /// Cursor for the next page; null on the last page.
     next: Option<String>,
-    /// With `partial`: the unavailable cells whose data is missing from the result. Absent if there are none.
+    /// The unavailable cells whose data is missing from the result of a request with `partial`. Absent if no cell is
+    /// missing.
     #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     missing: Vec<MissingCell>,

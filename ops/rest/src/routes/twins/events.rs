@@ -155,42 +155,42 @@ impl<'a> From<&'a Payload> for PayloadBody<'a> {
 
 #[derive(Default, Serialize, ToSchema)]
 struct What<'a> {
-    /// `reported`, `desired`, `tags`: the section's new version. `delivered`, `applied`: the version of `desired` that
-    /// was reached. `rejected`: the version that set the property.
+    /// In `reported`, `desired` and `tags` events: the section's new version. In `delivered` and `applied` events: the
+    /// version of `desired` that was delivered or applied. In `rejected` events: the version that set the property.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
-    /// `availability`: the gateway's new declaration.
+    /// In `availability` events: the device's new availability, as declared by its gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     availability: Option<AvailabilityBody<'a>>,
-    /// `reported`, `desired`, `tags`: the changes.
+    /// In `reported`, `desired` and `tags` events: the changes to the section.
     #[serde(skip_serializing_if = "Option::is_none")]
     ops: Option<Vec<OpBody<'a>>>,
-    /// `rejected`: the desired property, as a JSON pointer.
+    /// In `rejected` events: the desired property, as a JSON pointer.
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<String>,
-    /// `rejected`: the device's reason.
+    /// In `rejected` events: the device's reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
-    /// `attached`, `detached`, `alarm`: the gateway's name.
+    /// In `attached`, `detached` and `alarm` events: the gateway's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<&'a str>,
-    /// `attached`: a number that increases each time the device attaches to a gateway.
+    /// In `attached` events: a number that increases each time the device attaches to a gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
-    /// `event`, `alarm`: the name given by the device.
+    /// In events of kind `event` or `alarm`: the name given by the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
-    /// `event`, `alarm`: the payload.
+    /// In events of kind `event` or `alarm`: the payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     payload: Option<PayloadBody<'a>>,
-    /// `alarm`: the alarm's number, which increases by one with each alarm of the twin.
+    /// In `alarm` events: the alarm's number, which increases by one with each alarm of the twin.
     #[serde(skip_serializing_if = "Option::is_none")]
     number: Option<u64>,
-    /// `alarm`: `info`, `warning`, `major` or `critical`.
+    /// In `alarm` events: the severity, `info`, `warning`, `major` or `critical`.
     #[serde(skip_serializing_if = "Option::is_none")]
     severity: Option<&'static str>,
-    /// `alarm`: when the alarm was raised, by the gateway's clock.
+    /// In `alarm` events: when the alarm was raised, by the gateway's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     raised_at: Option<String>,
 }

@@ -91,7 +91,8 @@ pub(crate) struct AnswerBody {
     items: (),
     /// Cursor for the next page, which may be an empty page; null on the last page.
     next: Option<String>,
-    /// With `partial`: the unavailable cells whose data is missing from the result. Absent if there are none.
+    /// The unavailable cells whose data is missing from the result of a request with `partial`. Absent if no cell is
+    /// missing.
     #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     missing: Vec<MissingCell>,

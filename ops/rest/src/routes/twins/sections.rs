@@ -99,7 +99,7 @@ fn writable_sections(template: Route) -> Vec<Route> {
     ["tags", "desired"].map(|section| of_section(&template, section)).concat()
 }
 
-/// Expands the template into two routes: one for the whole section, and one for a property in it.
+/// Expands a route template into two routes: one for the whole section, and one for a property in it.
 fn of_section(template: &Route, section: &'static str) -> [Route; 2] {
     let mut whole = template.variant(&[("section", section), ("property", "")]);
     whole.extensions.push(takes_section);

@@ -57,20 +57,20 @@ const KEYS: &str = "A client-chosen key that makes this transaction safe to retr
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Transaction {
-    /// The patches by twin id: 1 to 32 existing twins of one site.
+    /// The patches, by twin id. The ids must name 1 to 32 existing twins of the same site.
     twins: BTreeMap<String, TransactionPatch>,
 }
 
-/// An RFC 7396 merge patch of one twin. With only `ifMatch`, the twin is a condition of the transaction and is not
-/// changed.
+/// An RFC 7396 merge patch of one twin. A patch that has only `ifMatch` does not change its twin, but acts as a
+/// precondition of the transaction.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct TransactionPatch {
-    /// Merged into desired; null empties it.
+    /// A merge patch of `desired`; null clears all desired properties.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
-    /// Merged into tags; null empties them.
+    /// A merge patch of `tags`; null clears all tags.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
     /// Works like the `If-Match` header: one or more etags, or `*`.

@@ -146,7 +146,8 @@ pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     written
 }
 
-/// The members that identify a line of an export: every line has all of them, and a patch has none.
+/// The members that identify a line of an export: every export line has all of them, whereas an ordinary patch has
+/// none.
 const EXPORT_MARKERS: [&str; 4] = ["etag", "reported", "site", "version"];
 /// The members that are ignored when a line of an export is used as a patch.
 const EXPORT_IGNORED: [&str; 5] = ["etag", "history", "reported", "site", "version"];
@@ -181,7 +182,8 @@ pub(crate) fn tell_ignored(mut answer: HttpResponse, ignored: &[&str]) -> HttpRe
     answer
 }
 
-/// Checks that the body's id, if any, matches `twin`. Uses the body's etag as the precondition unless `asked` has one.
+/// Checks that the id in the body, if any, matches `twin`. Uses the etag in the body as the precondition, unless the
+/// request headers specify a precondition (`asked`).
 pub(crate) fn of_twin(
     twin: &TwinId,
     written: NormalizedTwin,

@@ -140,10 +140,10 @@ pub(crate) struct ConvergenceWaiter {
 }
 
 impl ConvergenceWaiter {
-    /// Waits for the change and builds the response. `document` is the twin right after the write. The status is `done`
-    /// unless the change is still pending. After the timeout, or when the node stops, the response contains the twin as
-    /// last read. After a failover, the wait ends immediately, and the response contains the new leader's state of the
-    /// twin.
+    /// Waits for the change and builds the response. `document` is the twin right after the write. The response status
+    /// is `done`, or 202 if the change is still pending. After the timeout, or when the node stops, the response
+    /// contains the twin as last read. After a failover, the wait ends immediately, and the response contains the new
+    /// leader's state of the twin.
     pub(crate) async fn answer(
         mut self,
         rest: &RestState,

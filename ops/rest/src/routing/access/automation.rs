@@ -1,4 +1,4 @@
-//! Alarms, reminders and series on behalf of a request.
+//! Access to alarms, reminders and series on behalf of a request.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Commands and reads on behalf of a request.
+//! Runs commands and reads on behalf of a request.
 
 use std::collections::BTreeMap;
 

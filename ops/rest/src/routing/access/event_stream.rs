@@ -95,8 +95,8 @@ impl FilteredSubscription {
         let mut at = begun_at;
         let mut catching_up = None;
         if let Some(reset) = reset {
-            // Use ring number 0, from which no stream can resume. An observer that disconnects before the replay ends
-            // then gets another `reset`.
+            // Use ring sequence number 0, from which no stream can resume. An observer that disconnects before the
+            // replay ends then gets another `reset`.
             let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
             at = EventId {
                 number: 0,
@@ -381,7 +381,7 @@ fn write_reset(chunk: &mut String, id: EventId, reset: StreamResetReason, events
     let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
 }
 
-/// The lines of a `reset` event that follow its `id:` line.
+/// Returns the lines of a `reset` event, except its leading `id:` line.
 pub(crate) fn reset_event(reset: StreamResetReason, events_follow: bool) -> String {
     format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
 }

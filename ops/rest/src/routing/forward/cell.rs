@@ -150,7 +150,7 @@ pub(crate) async fn ask_cell(
     }
 }
 
-/// The 503 for a response that cannot be completed, because a cell's part is missing.
+/// The 503 error for a response that cannot be completed because a cell's part is missing.
 pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
     let detail = format!("failed to read from cell {name} (Raft group), so the response would be incomplete: {why}");
@@ -162,7 +162,7 @@ pub(crate) fn cell_query_interrupted(rest: &RestState, cell: CellId, why: &str) 
     query_interrupted(unavailable(rest, cell, why).detail())
 }
 
-/// Sends a request to the node that leads a cell, once.
+/// Sends a request to a cell's leader, without retrying.
 pub(crate) async fn ask_cell_once(
     rest: &RestState,
     request: &HttpRequest,

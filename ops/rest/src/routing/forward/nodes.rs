@@ -1,5 +1,5 @@
-//! Finds the active node and opens streams to other nodes. The REST server consults this interface for each request; it
-//! is implemented on top of the cluster and its links.
+//! The interface that finds the active node and opens streams to other nodes. The REST server consults it for each
+//! request. It is implemented on top of the cluster and its links.
 
 use std::future::ready;
 use std::io;

@@ -284,7 +284,7 @@ async fn send(
     if answer.status().is_success()
         && let Some(client) = request.conn_data::<AnonymousConnection>()
     {
-        // A success proves that the client has a valid token, unless the route needs none.
+        // A successful response proves that the client has a valid token, unless the route needs no token.
         if !request.extensions().contains::<PublicRouteMarker>() {
             client.mark_authenticated();
         }

@@ -2,7 +2,7 @@ use super::*;
 
 /// The shared verbs that each noun deliberately omits.
 const OMITTED: [(&str, &[&str]); 15] = [
-    // Only twins and rules open alarms, and a cleared alarm is kept.
+    // An operator cannot open an alarm, and a cleared alarm is kept.
     ("alarm", &["get", "put", "delete"]),
     // These commands name protocols, not resources.
     ("aws", &["list", "get", "put", "delete"]),
@@ -15,7 +15,7 @@ const OMITTED: [(&str, &[&str]); 15] = [
     ("cluster", &["list", "get", "put", "delete"]),
     // A configuration folder is applied as a whole.
     ("config", &["list", "get", "put", "delete"]),
-    // `twinctl coverage` lists the coverage without needing a verb, and the only write is to enable coverage, once.
+    // `twinctl coverage` lists the coverage without a verb, and its only write is the one-time `enable`.
     ("coverage", &["list", "get", "put", "delete"]),
     // Messages come from devices, and only their errors are stored.
     ("messages", &["list", "get", "put", "delete"]),

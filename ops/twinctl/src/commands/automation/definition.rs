@@ -15,7 +15,7 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
 
-/// A kind of definition, as the command line shows it.
+/// A kind of definition, and the wording that the command line uses for it.
 struct Collection {
     kind: DefinitionKind,
     noun: &'static str,
@@ -231,8 +231,8 @@ impl Collection {
         self.kind.path().segment(name)
     }
 
-    /// Previews the effects on coverage of storing `body` as a definition, or of deleting the definition if `body` is
-    /// `None`. Returns whether the user has confirmed a loss of coverage.
+    /// Previews how coverage would change if `body` were stored as a definition or, if `body` is `None`, if the
+    /// definition were deleted. Returns whether the user has confirmed a loss of coverage.
     fn preview(
         &self,
         client: &Client,

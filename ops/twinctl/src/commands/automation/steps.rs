@@ -108,7 +108,7 @@ fn parse(file: &Value) -> Result<(TwinSnapshot, &[Value]), Refusal> {
 }
 
 impl Trial {
-    /// Runs a step, and describes any difference from the expected result.
+    /// Runs a step. Returns a description of the mismatch if the result is not the expected one.
     async fn step(&mut self, step: &Value) -> Result<Option<String>, Refusal> {
         let malformed = |message: &str| Refusal::Invalid { message: message.to_owned() };
         let causes = CauseKind::ALL.map(CauseKind::name);

@@ -15,7 +15,7 @@ use crate::cli::ExportArgs;
 use crate::client::Client;
 use crate::failure::CommandError;
 
-/// The fields that are read from a line; the rest is passed through unchanged.
+/// The fields that `twinctl` parses from an export line. The line's other content is passed through unchanged.
 #[derive(Deserialize)]
 struct ExportLineFields {
     id: Option<String>,

@@ -34,7 +34,7 @@ impl InterruptListener {
         Ok(Self(standing))
     }
 
-    /// Records the progress to report.
+    /// Records the progress to report if a signal arrives.
     pub(super) fn at(&self, standing: BulkResumeState) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = standing;
     }

@@ -75,7 +75,7 @@ impl<R: BufRead> BulkItemReader<R> {
 
             *lines += 1;
             *bytes += text.len() as u64;
-            // A lone bracket closes an array whose start was sent by an earlier run.
+            // Skip a lone `]`: it closes an array whose first items were sent by an earlier run.
             if matches!(text.trim_ascii(), b"" | b"]") {
                 continue;
             }

@@ -15,7 +15,7 @@ pub(super) enum LineReadOutcome {
     End,
 }
 
-/// Reads the next line. Fails if it exceeds the node's limit.
+/// Reads the next line. Fails if the line exceeds the node's limit on line length.
 pub(super) fn next(reader: &mut impl BufRead) -> io::Result<LineReadOutcome> {
     let mut line = Vec::new();
     reader.by_ref().take(BULK_LINE_BYTES_MAX + 1).read_until(b'\n', &mut line)?;

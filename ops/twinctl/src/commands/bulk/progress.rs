@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// The number of items between updates of the message, which is costly to render.
+/// The number of items between updates of the bar's message, which is costly to render.
 const ITEMS_A_MESSAGE: u64 = 64;
 
 /// A progress bar that is cleared on drop.

@@ -21,7 +21,7 @@ use crate::limits::BULK_GET_ITEMS_MAX;
 use crate::output::ResultPrinter;
 use crate::table::printable;
 
-/// The values that an import would remove, because a twin's line in the file replaces a section and omits them.
+/// The values that an import would remove: those in a twin's current section that the file's replacement section omits.
 #[derive(Debug, Default, PartialEq)]
 struct ImportRemovals {
     values: u64,
@@ -99,7 +99,7 @@ impl ImportRemovals {
         }
     }
 
-    /// Returns these removals plus those of `items`.
+    /// Returns these removals plus the removals that importing `items` would cause.
     fn with(&self, client: &Client, items: &[PendingBulkItem]) -> Result<Self, CommandError> {
         let body: String = items.iter().map(|item| json!({"id": item.id}).to_string() + "\n").collect();
         let ask = Request::new(Method::POST, client.of_cell(ApiPath::new("twins:batchGet")));
@@ -148,7 +148,8 @@ impl ImportRemovals {
     }
 }
 
-/// A section of a twin in Twinmesh's, Azure's or AWS's format. Null counts as absent, as it does on the node.
+/// Returns the section `name` of a twin in Twinmesh's, Azure's or AWS's format. Null counts as absent, as it does on
+/// the node.
 fn section<'a>(twin: &'a Value, name: &str) -> Option<&'a Value> {
     let inner = || ["properties", "state"].into_iter().find_map(|outer| twin.get(outer)?.get(name));
     twin.get(name).or_else(inner).filter(|section| !section.is_null())

@@ -6,7 +6,7 @@ use super::items::FilePosition;
 use super::run::ApplyRunId;
 use crate::failure::CommandError;
 
-/// How far a file was sent.
+/// The progress of sending a file.
 #[derive(Clone, Debug)]
 pub(super) struct BulkResumeState {
     pub(super) file: PathBuf,

@@ -5,8 +5,8 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
-/// Identifies a run over a file, across interruptions. Written as a name, a colon and a position in the file: a line
-/// number, or a byte position if items do not have their own lines.
+/// Identifies one application of a file, including its resumptions. Formatted as a name, a colon and a position in the
+/// file: a line number, or a byte position if items do not have their own lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ApplyRunId {
     name: u64,

@@ -1,13 +1,14 @@
 //! `twinctl twin import` and `twinctl twin apply`: send a file of items to the node, and report their outcomes.
 //!
 //! Items are sent in slices, one request each, small enough to be sent completely before the results are read. If a
-//! request fails, the items without a result are retried. Results arrive in item order, which identifies those items.
+//! request fails, the items without a result are retried. Results arrive in item order, so these are the slice's last
+//! items.
 //!
 //! **Invariant:** the items of one twin take effect in order, even with retries: when an item is retried, so are the
 //! later items of its twin.
 //!
 //! A conditional item that was applied would be refused on retry, since it invalidated its own condition. So it gets an
-//! idempotency key, under which the node remembers its outcome. Other items get none: repeating them changes nothing,
+//! idempotency key, under which the node remembers its outcome. Other items get no key: repeating them changes nothing,
 //! and a twin remembers only eight keys, which its other clients need too.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -168,7 +169,8 @@ impl<'a> BulkFileSender<'a> {
         self.tell(file, stopped, has_lines)
     }
 
-    /// Prints the resume command before the first keyed item is sent, since a killed process cannot print it.
+    /// Prints the resume command before the first item with an idempotency key is sent, since a killed process cannot
+    /// print it.
     fn name(&self, file: &Path, progress: &BulkProgressBar) {
         if let Some(run) = self.run {
             let file = file.display();
@@ -200,7 +202,7 @@ impl<'a> BulkFileSender<'a> {
             };
 
             let broken = broken.err().or_else(|| again.why.take());
-            // Items to retry precede the unanswered ones.
+            // Queue the items to retry ahead of the items that got no result.
             waiting = again.items.into_iter().chain(waiting).collect();
             if let Some(failure) = broken {
                 // Retries preserve the file's order, so the front item is the earliest without an outcome.
@@ -279,7 +281,7 @@ impl<'a> BulkFileSender<'a> {
         progress: &BulkProgressBar,
     ) -> Result<(), CommandError> {
         if self.output.json {
-            // The node's result verbatim, with the item's line number.
+            // Print the node's result verbatim, with the item's line number.
             let result: &RawValue = serde_json::from_slice(result).map_err(|error| CommandError::Answer {
                 url: self.client.base().to_owned(),
                 reason: error.to_string(),
@@ -393,13 +395,14 @@ impl ItemsToRetry {
             let problem: Problem = serde_json::from_slice(result).unwrap_or_default();
             self.ids.insert(item.id.clone());
             if problem.code.as_deref() == Some(KEYS_USED_UP) && item.key.take().is_some() {
-                // The user did not ask for this key, so drop it rather than wait minutes for a free slot.
+                // `twinctl` added this idempotency key, not the user, so drop it rather than wait minutes for a free
+                // key slot.
                 return true;
             }
             self.why = Some(CommandError::Refused(Box::new(problem)));
             return true;
         }
-        // The item overtook an earlier item of its twin.
+        // True if the item overtook an earlier item of its twin that must be retried.
         let is_early = self.ids.contains(&item.id);
         if is_early {
             // The item must be applied again after the earlier item, and its idempotency key would prevent that.

@@ -22,7 +22,7 @@ pub(super) struct PendingBulkItem {
 impl PendingBulkItem {
     /// Appends the item to a request body, with its idempotency key.
     pub(super) fn write(&self, body: &mut Vec<u8>) {
-        // Only a non-empty object gets a key, so the text ends with a brace.
+        // Only a non-empty object gets an idempotency key, so the text ends with a brace.
         let end = self.text.iter().rposition(|byte| *byte == b'}');
         let (Some(key), Some(end)) = (&self.key, end) else { return body.extend_from_slice(&self.text) };
         body.extend_from_slice(&self.text[..end]);
@@ -52,10 +52,10 @@ struct BulkItemFields {
     has_condition: bool,
     #[serde(rename = "idempotencyKey", deserialize_with = "is_there")]
     has_key: bool,
-    /// Present in export records and in twins returned by the API.
+    /// Whether the item has an `etag`, as export records and twins returned by the API do.
     #[serde(rename = "etag", deserialize_with = "is_there")]
     has_etag: bool,
-    /// Present only in twins returned by Twinmesh.
+    /// Whether the item has an `incarnation`, as only twins returned by Twinmesh do.
     #[serde(rename = "incarnation", deserialize_with = "is_there")]
     is_shown: bool,
     /// Whether the item has `properties` or `state`, as API responses for twins and shadows do, but export records do
@@ -202,7 +202,7 @@ mod tests {
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         assert_eq!(sent(text, Some(run)), [lines[0], &keyed, lines[2], lines[3], lines[4]].concat());
         assert_eq!(sent(text, None), text, "an import has no conditions");
-        // Items that share a line get distinct keys.
+        // Items that share a line get distinct idempotency keys.
         let array = "[{\"id\":\"a\",\"ifMatch\":\"*\"},{\"id\":\"a\",\"ifMatch\":\"*\"}]";
         let keys = [2, 27].map(|byte| run.key_of(byte));
         let with = |key: &String| format!("{{\"id\":\"a\",\"ifMatch\":\"*\",\"idempotencyKey\":\"{key}\"}}\n");

@@ -88,7 +88,7 @@ impl JsonObjectSplitter {
         let told = error.to_string();
         let why = told.split(" at line ").next().unwrap_or(&told);
         let found = error.column().saturating_sub(1).min(self.object.len());
-        // A trailing comma is reported at the token after it.
+        // The parser reports a trailing comma at the token that follows the comma.
         let comma = self.object[..found].iter().rposition(|byte| *byte == b',').filter(|_| why == "trailing comma");
         let wrong = comma.unwrap_or(found);
         let line = self.lines.iter().rfind(|(before, _)| *before <= wrong).map_or(self.begins.line, |(_, line)| *line);

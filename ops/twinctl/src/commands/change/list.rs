@@ -21,7 +21,7 @@ use crate::table::printable;
 
 const MEDIA_TYPE: &str = "application/octet-stream";
 
-/// A list file and its options.
+/// A price list file and its command-line options.
 pub(super) struct ListFile<'a> {
     path: &'a Path,
     /// The content of a pipe, which cannot be read twice. A regular file is streamed.
@@ -54,7 +54,8 @@ impl<'a> ListFile<'a> {
         Ok(Self { path, piped: (!metadata.is_file()).then_some(bytes), start })
     }
 
-    /// Previews the list's effects. Fails if the list would be held, so that its change would not start.
+    /// Previews the price list's effects. Fails if the list has problems or unusable lines that would keep its change
+    /// from starting.
     pub(super) fn preview(
         &self,
         client: &Client,
@@ -102,7 +103,7 @@ impl<'a> ListFile<'a> {
         Ok(twin_core::content::names_in_bytes(&bytes).next().is_some())
     }
 
-    /// Uploads the list to a change that is waiting for one.
+    /// Uploads the price list to a change that is waiting for its list.
     pub(super) fn send(&self, client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         let answer = client.ask(self.request(Method::PUT, path_of(&self.start.id)?.segment("list")?))?;
         let ChangeListFileOutcome { change, waves, report } = answer.read()?;

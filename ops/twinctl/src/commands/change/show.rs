@@ -55,7 +55,7 @@ pub(super) fn one(client: &Client, output: ResultPrinter, id: &str, by_site: boo
         let name = if change.waves.is_empty() { site.site.clone() } else { format!("{} ({})", site.site, site.wave) };
         counts.row([name].into_iter().chain(cells(&site.counts)).chain(prefetched(Some(&site.site))));
     }
-    // A scheduled change prefetches before it has selected its twins.
+    // A scheduled change prefetches content before it has selected its twins, so it may have no per-site counts yet.
     if sites.is_empty() {
         for site in change.prefetched.iter().flatten() {
             counts.row([site.site.clone()].into_iter().chain(cells(&total)).chain(prefetched(Some(&site.site))));

@@ -166,7 +166,7 @@ impl TemplateDifferences {
         preview::show(start, &format!("{} to change\n{}", counted(self.lines.len() as u64, "twin"), table.render()))
     }
 
-    /// Uploads the list to a change that is waiting for one.
+    /// Uploads the differences to a change that is waiting for its list.
     pub(super) fn send(&self, client: &Client, output: ResultPrinter, change: &Change) -> Result<(), CommandError> {
         let id = printable(&change.id);
         let (change, response) = send_list(client, change, &self.lines)?;

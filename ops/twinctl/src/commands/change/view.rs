@@ -62,7 +62,7 @@ pub(super) fn progress_of_waves(change: &Change) -> String {
     if change.waves.is_empty() { "-".to_owned() } else { format!("{}/{}", change.wave, change.waves.len()) }
 }
 
-/// The change's state in one line, with what an operator can do next.
+/// Describes the change's state in one line, including the operator's possible next actions.
 pub(super) fn describe(change: &Change) -> String {
     let id = printable(&change.id);
     let state = format!("change {id}: {}", printable(&change.state));

@@ -16,10 +16,10 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
     Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
 }
 
-/// Returns the API path that edits or deletes a `stored` definition. It may add `discard=coverage`, since the whole
-/// plan has been checked for a loss of coverage.
+/// Returns the API path that edits or deletes a `stored` definition. The path may include `discard=coverage`, since the
+/// whole plan has been checked for a loss of coverage.
 ///
-/// Nodes of earlier releases refuse that parameter, and have no watches.
+/// The parameter is added only if watches are in use: nodes of earlier releases refuse it, and have no watches.
 fn edit_path(kind: Kind, name: &str, stored: &Value, has_watches: bool) -> Result<ApiPath, CommandError> {
     let mut descriptions = stored["properties"].as_object().into_iter().flat_map(|all| all.values());
     let is_checked = has_watches || descriptions.any(|description| description.get("watch").is_some());

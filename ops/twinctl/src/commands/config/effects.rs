@@ -1,4 +1,5 @@
-//! Asks the node to test the whole folder, and to audit the coverage that the twins would have with it.
+//! Asks the node to test the whole folder, and to audit the coverage that the twins would have once the folder is
+//! applied.
 
 use std::collections::BTreeMap;
 

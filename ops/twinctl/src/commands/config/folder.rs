@@ -29,7 +29,7 @@ impl Display for Place {
     }
 }
 
-/// The mistakes in a folder.
+/// The errors or warnings found in a folder, each with its location.
 pub(super) type Problems = Vec<(Place, String)>;
 
 /// Converts a table's problem into a folder problem, with its file and line.
@@ -42,10 +42,10 @@ pub(super) fn located(file: &Path, problem: ListProblem) -> (Place, String) {
 /// The valid parts of a folder.
 #[derive(Debug, Default)]
 pub(super) struct Folder {
-    /// The definitions, in the order in which they are stored.
+    /// The definitions, in the order in which they are written to the cluster.
     pub(super) definitions: Vec<FolderDefinition>,
     pub(super) rows: Vec<SiteRow>,
-    /// Whether a table has the column `serial`. Otherwise the folder says nothing about boxes.
+    /// Whether a table has the column `serial`. If not, the folder does not manage boxes.
     pub(super) lists_boxes: bool,
     /// The convergence settings. If `None`, existing twins are not modified.
     pub(super) converge: Option<Settings>,
@@ -63,7 +63,7 @@ impl Folder {
         let unusable = |why: &dyn Display| CommandError::Usage(format!("{}: {why}", path.display()));
         let entries = std::fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         let mut files: Vec<PathBuf> = entries.map_err(|error: std::io::Error| unusable(&error))?;
-        // Editors and spreadsheets keep their lock files and backups under such names.
+        // Skip names that begin with `.` or `~`, which editors and spreadsheets use for lock files and backups.
         files.retain(|file| !file.file_name().unwrap_or_default().to_string_lossy().starts_with(['.', '~']));
         files.sort();
         let mut folder = Self::default();

@@ -5,7 +5,8 @@ use serde_json::{Map, Value};
 use super::folder::Problems;
 use super::toml_file::FolderDefinition;
 
-/// Checks the maps of each template for boxes. They must be valid alone, or when merged with the other templates' maps.
+/// Checks the maps of each template that selects boxes. The maps must be valid alone, or when merged with the other
+/// templates' maps.
 pub(super) fn check(definitions: &[FolderDefinition], problems: &mut Problems) {
     let is_for_boxes = |one: &&FolderDefinition| {
         one.kind.0 == "template" && one.body["id"].as_str().is_some_and(|id| id.ends_with("@{site}"))
@@ -36,7 +37,7 @@ pub(super) fn maps_in(desired: &Value) -> Map<String, Value> {
     ["modbus", "mqtt"].into_iter().filter_map(member).collect()
 }
 
-/// Adds the values that `target` lacks, at any depth.
+/// Recursively copies into `target` the members of `defaults` that it lacks.
 fn fill(target: &mut Map<String, Value>, defaults: &Map<String, Value>) {
     for (name, default) in defaults {
         if let (Value::Object(target), Value::Object(defaults)) =

@@ -21,7 +21,8 @@ pub(super) struct Names {
     read: BTreeMap<String, BTreeSet<String>>,
     /// The values that templates set, by name.
     given: BTreeMap<String, Value>,
-    /// The units of each numeric name. A template that states no unit contributes an empty string.
+    /// The units that templates declare for each numeric tag or property. A template that states no unit contributes an
+    /// empty string.
     units: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -49,7 +50,7 @@ impl Names {
         names
     }
 
-    /// Finds the names in all conditions and placeholders.
+    /// Collects the tag and property names from all conditions and placeholders in `value`.
     fn scan(&mut self, value: &Value) {
         let text = match value {
             Value::Object(members) => return members.values().for_each(|member| self.scan(member)),
@@ -111,8 +112,8 @@ impl Names {
         self.given.get(name)
     }
 
-    /// Returns the unit of a numeric name, or an empty string if templates disagree. Returns `None` if no template
-    /// declares the name as numeric.
+    /// Returns the unit of a numeric tag or property, or an empty string if templates disagree. Returns `None` if no
+    /// template declares `name` as numeric.
     pub(super) fn unit(&self, name: &str) -> Option<&str> {
         let units = self.units.get(name)?;
         Some(units.first().filter(|_| units.len() == 1).map_or("", String::as_str))
@@ -120,7 +121,8 @@ impl Names {
 
     /// Returns a warning if no definition reads `name`, but a definition reads a very similar name.
     pub(super) fn check_name(&self, name: &str) -> Option<String> {
-        // Compare the prefix separately. Otherwise it would make a short name count as long in the near-miss test.
+        // Compare the prefix separately. Otherwise its length would make the similarity test treat a short name as a
+        // long one.
         let (prefix, own) = name.rsplit_once('.')?;
         let own = own.split_once(" (").map_or(own, |(own, _unit)| own);
         let is_meant = |known: &&String| {

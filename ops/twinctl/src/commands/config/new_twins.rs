@@ -31,8 +31,8 @@ const KINDS: [(DefinitionKind, &str); 4] = [
 /// Definitions by kind and name.
 pub(in crate::commands) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
-/// Adds warnings about ineffective definitions to a plan, and the steps for editable properties. The only error is a
-/// site that lacks a tag which its templates read.
+/// Adds to a plan the warnings about ineffective definitions, and the steps that set editable properties. The only
+/// problem reported as an error is a site that lacks a tag which its templates read.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,
@@ -111,7 +111,7 @@ pub(in crate::commands) fn check_template(
     Ok(warnings)
 }
 
-/// The templates' patterns for the ids of devices.
+/// Returns the templates' id patterns for devices.
 fn patterns<'a>(templates: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
     let has_values = |body: &Value| body.get("tags").or(body.get("desired")).is_some();
     templates

@@ -90,7 +90,7 @@ impl Chain {
         self.sites.iter().map(|(id, site)| (id.clone(), json!(site.tags))).chain(self.new_tags.clone()).collect()
     }
 
-    /// Returns the request body that tests the steps' effects. The definitions are not included.
+    /// Returns the body of the request that tests the steps' effects, without the definitions.
     pub(super) fn effects(&self, folder: &Folder, prunes: bool) -> Value {
         let removed = self.unlisted_boxes(folder).into_iter().filter(|_| prunes);
         let removed: Vec<_> = removed.map(|(_, (site, name))| format!("{site}/{name}")).collect();
@@ -335,8 +335,8 @@ fn test_item(row: &SiteRow) -> Value {
     item
 }
 
-/// Merges a row into the earlier rows of its site. A cell needs to be filled in only one row; conflicting values are an
-/// error.
+/// Merges a row into the earlier rows of its site. A column needs a value in only one of these rows; conflicting values
+/// are an error.
 fn merge(earlier: &mut Map<String, Value>, row: Map<String, Value>) -> Result<(), String> {
     for (name, value) in row {
         match (earlier.entry(&name).or_insert(Value::Null), value) {

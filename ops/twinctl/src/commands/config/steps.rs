@@ -51,7 +51,7 @@ pub(super) struct Plan {
     /// Informational notes, such as on definitions, boxes and sites that the cluster keeps although the folder lacks
     /// them.
     pub(super) notes: Vec<String>,
-    /// The secrets and devices that stay in use although the folder lacks them.
+    /// Notes on the secrets and devices that stay in use although the folder lacks them.
     pub(super) kept: Vec<String>,
     /// Notes on twin values and site calendar dates that are kept because they were set by hand.
     pub(super) exceptions: Vec<String>,

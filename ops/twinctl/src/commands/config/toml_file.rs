@@ -16,8 +16,8 @@ use crate::commands::body::read_given;
 /// A kind of definition, as its TOML table name and its REST collection name.
 pub(super) type Kind = (&'static str, &'static str);
 
-/// All kinds, in the order in which they are stored: a policy needs its sinks and roles, and a filter checks a
-/// template's values.
+/// All kinds, in the order in which they are written to the cluster: a policy needs its sinks and roles, and a filter
+/// checks a template's values.
 pub(super) const KINDS: [Kind; 9] = [
     ("sink", "sinks"),
     ("role", "roles"),
@@ -42,7 +42,7 @@ pub(super) struct FolderDefinition {
     pub(super) kind: Kind,
     /// The definition's name. Empty for sign-in, which is a singleton.
     pub(super) name: String,
-    /// The body of its PUT.
+    /// The body of the PUT request that stores the definition.
     pub(super) body: Value,
     file: PathBuf,
     lines: Lines,

@@ -1,7 +1,7 @@
 //! Replaces `${NAME}` and `${NAME:-DEFAULT}` in the strings of a folder.
 
-/// Expands the variables in `text`. `$${` stands for `${`. An empty variable counts as missing, as CI systems pass an
-/// unknown secret that way.
+/// Expands the variables in `text`. `$${` stands for `${`. An empty variable counts as missing, because CI systems pass
+/// an undefined secret as an empty string.
 pub(super) fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut expanded = String::new();
     let mut rest = text;

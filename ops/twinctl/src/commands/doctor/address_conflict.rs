@@ -5,8 +5,8 @@ use twin_api::monitoring::{AddressConflict, Health};
 use super::finding::{DoctorFindings, FindingSeverity};
 use crate::failure::CommandError;
 
-/// Checks a ready node's `/readyz` response for an address conflict. Members whose address another cluster has taken
-/// are reported by the node check instead.
+/// Checks a ready node's `/readyz` response for an address conflict. If another cluster has taken a member's address,
+/// the check of the cluster's nodes reports that instead.
 pub(super) fn check(findings: &mut DoctorFindings, ready: &str) -> Result<(), CommandError> {
     match serde_json::from_str(ready) {
         Ok(Health { address_conflict: Some(AddressConflict { nodes, detail, remedy }), .. }) if nodes.is_empty() => {

@@ -1,5 +1,5 @@
 //! Checks for additional cells (those besides the first) that have no leader, or whose leader commits nothing. The
-//! first cell needs no check: without a leader there, the cells could not be listed.
+//! first cell needs no check: if it had no leader, listing the cells would have failed.
 
 use std::collections::BTreeMap;
 
@@ -58,8 +58,8 @@ fn check_risks(findings: &mut DoctorFindings, cells: &[Cell], balance: Option<&B
 
 /// Checks the list of cells, and returns the number of sites whose cell has no leader. Earlier releases have no cells.
 ///
-/// **Invariant:** recovery is advised only if no majority of a cell's nodes responds, either to the active node or to
-/// `twinctl` at their `addresses`.
+/// **Invariant:** recovery is advised only if the responding nodes of a cell are not a majority. A node counts as
+/// responding if the active node reaches it, or if `twinctl` reaches it at its entry in `addresses`.
 pub(super) fn check(
     findings: &mut DoctorFindings,
     client: &Client,
@@ -98,7 +98,7 @@ pub(super) fn check(
     Ok(unserved)
 }
 
-/// Explains why a cell has no majority of its nodes.
+/// Explains why a majority of a cell's nodes is not available.
 fn describe_loss(cell: &Cell, voting: usize) -> String {
     let Cell { name, nodes, away, replicas, .. } = cell;
     let mut causes = Vec::from_iter((!away.is_empty()).then(|| format!("no response from {}", away.join(", "))));
@@ -124,7 +124,7 @@ fn check_cell(
     let is_down = leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS_MAX);
     let severity = if is_down { FindingSeverity::Wrong } else { FindingSeverity::Warning };
 
-    // Earlier releases report only which nodes are offline.
+    // Earlier releases report only which nodes are offline, not the state of each replica.
     let online: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
     let seems_lost = online.len() <= nodes.len() / 2 || is_down && cell.majority_lost;
     let survivor =

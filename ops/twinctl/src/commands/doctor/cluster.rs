@@ -14,8 +14,8 @@ use crate::probes::ProbeOutcome;
 
 /// Diagnoses a cluster without a reachable leader, from the stale node lists of the responding nodes.
 ///
-/// **Invariant:** recovery is advised only if no majority of the voters responds to anyone. Recovery creates a new
-/// cluster from one disk, and the nodes of the old cluster must never run again.
+/// **Invariant:** recovery is advised only if the voters that respond to `twinctl` or to another node are not a
+/// majority. Recovery creates a new cluster from one disk, and the nodes of the old cluster must never run again.
 pub(super) fn check_copies(findings: &mut DoctorFindings, copies: &[StaleNodeList]) -> Result<(), CommandError> {
     let freshest = copies.iter().min_by_key(|copy| copy.staleness_ms.unwrap_or(u64::MAX));
     let Some(freshest) = freshest else { return Ok(()) };

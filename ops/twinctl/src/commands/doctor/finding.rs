@@ -63,7 +63,7 @@ impl DoctorFindings {
         output::line(&printable(&format!("{:<5}  {check:<11}  {found}{remedy}", level.word())))
     }
 
-    /// The command's result: warnings alone are not a failure.
+    /// Returns the command's result, which is a failure only if there were errors, not just warnings.
     pub(super) fn end(self, unreachable: bool) -> Result<(), CommandError> {
         if self.wrong == 0 {
             return Ok(());

@@ -28,7 +28,8 @@ fn is_connected(gateway: &Gateway) -> bool {
     gateway.connected == Some(true)
 }
 
-/// Whether a gateway has reconnected recently, although its process has a long uptime.
+/// Returns true if a gateway has reconnected recently without a restart: its session is new, but its process has a long
+/// uptime.
 fn came_back(gateway: &Gateway, now: Option<UnixSeconds>) -> bool {
     let connected_at = gateway.connected_at.as_deref().and_then(from_rfc3339);
     let (Some(now), Some(at), Some(status)) = (now, connected_at, &gateway.status) else { return false };
@@ -246,7 +247,7 @@ fn fetch_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, Comm
 /// The average number of reconnections per gateway and hour.
 fn sessions_an_hour(metrics: &MetricSums, gateways: usize) -> Option<f64> {
     let opened = metrics.get("twinmesh_quic_sessions_total")?;
-    // Each gateway connects once after the node starts, including those that are offline now.
+    // Subtract each gateway's first connection after the node started. Gateways that are offline now count too.
     let again = opened - gateways as f64;
     // Do not extrapolate from less than an hour: one reconnect in ten minutes would count as six per hour.
     let hours = (metrics.get("twinmesh_uptime_seconds")? / 3600.0).max(1.0);
@@ -271,8 +272,8 @@ mod tests {
             let text = format!("twinmesh_uptime_seconds {uptime_s}\ntwinmesh_quic_sessions_total {opened}\n");
             sessions_an_hour(&MetricSums::read(&text), gateways).unwrap()
         };
-        // Shortly after the node starts, neither one or two restarts per gateway nor gateways that are offline again
-        // count as flapping.
+        // Shortly after the node starts, one or two restarts per gateway do not count as flapping. Nor do gateways that
+        // connected once and went offline.
         assert!(rate(60, 30, 10) <= FLAP_SESSIONS_PER_HOUR_MAX);
         assert!(rate(300, 10, 10) <= 0.0);
         // Heavy flapping is detected within the first hour.

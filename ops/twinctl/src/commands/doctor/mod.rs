@@ -52,7 +52,8 @@ struct OpenApiInfo {
 /// Carries out `twinctl doctor`.
 pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPrinter) -> Result<(), CommandError> {
     let mut findings = DoctorFindings::new(output);
-    // The other given nodes, including any that is cut off, are checked later.
+    // Keep the original client: the other nodes given on the command line, including any partitioned node, are checked
+    // later.
     let given = client;
     let speaker = survey::first_speaker(client);
     let client = speaker.as_ref().unwrap_or(client);
@@ -79,7 +80,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     clock(&mut findings, "", &seen)?;
     certificate::check(&mut findings, client.base(), connection.ca.as_deref(), seen.here)?;
     let described = client.inspect(ApiPath::root("openapi.json")).ok();
-    // A node that is starting refuses everything but /healthz, and /readyz has the reason.
+    // A starting node refuses every request except `/healthz`. Its `/readyz` response gives the reason.
     let is_starting = described
         .as_ref()
         .is_some_and(|seen| Problem::read(seen.status.as_u16(), None, seen.body.as_bytes()).is("not-ready"));
@@ -107,7 +108,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         survey::check_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
         sites::check(&mut findings, &speaker, unserved)?;
     } else {
-        // Another node may be a stalled leader, which only that node can detect.
+        // Another node may be a stalled leader, and only the stalled node itself can detect that.
         survey::check_others(&mut findings, client, given.bases(), survey::known_by_copy(client), &mut elections)?;
     }
 
@@ -222,9 +223,9 @@ fn refused(findings: &mut DoctorFindings, seen: &RawResponse) -> Result<Answerin
     Ok(None)
 }
 
-/// Handles a queried node that knows of no active node, by asking the other nodes. If no node knows of an active node,
-/// checks the token and the cluster against the responding nodes' local replicas. Gateways have no sessions in that
-/// case.
+/// Handles the case that the queried node knows of no active node, by asking the other nodes. If none of them knows of
+/// an active node either, checks the token and the cluster against the responding nodes' local replicas. Gateways have
+/// no sessions in that case.
 fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Result<AnsweringNode, CommandError> {
     match client.inspect(ApiPath::new("nodes").query("consistency", "stale")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),

@@ -11,8 +11,8 @@ use crate::failure::CommandError;
 /// The check fails once an alarm's notification step has been undelivered for this long. Matches `alerts.yml`.
 const UNDELIVERED_SECONDS_MAX: u64 = 300;
 
-/// Prints the cluster's warnings about sign-in, roles, policies, rules and templates. Reports nothing if the token may
-/// not read them.
+/// Prints the cluster's warnings about sign-in, roles, policies, rules and templates. Reports nothing if the token
+/// lacks permission to read them.
 pub(super) fn check(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     if let Some(settings) = read::<Definition>(client, ApiPath::new("sign-in")) {
         if settings.warnings.is_empty() {

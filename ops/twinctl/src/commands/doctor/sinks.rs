@@ -18,7 +18,7 @@ pub(super) struct DefinitionList {
 }
 
 /// Checks each sink, and that all nodes allow the same sink hosts. Reports nothing if there are no sinks, or if the
-/// token may not read them.
+/// token lacks permission to read them.
 pub(super) fn check(
     findings: &mut DoctorFindings,
     client: &Client,

@@ -60,7 +60,7 @@ pub(super) fn first_speaker(client: &Client) -> Option<Client> {
     let mut others = Vec::new();
     for node in given.filter_map(|base| client.at(base).ok()) {
         let Ok(seen) = node.inspect(ApiPath::new("nodes")) else {
-            // The node may be waiting for a leader that hangs.
+            // A node that responded to the probe may have timed out here while waiting for a hung leader.
             if client.probed(node.base()) == Some(ProbeOutcome::Responded) {
                 others.push((NEAREST_FIRST.len(), node));
             }
@@ -115,14 +115,14 @@ pub(super) fn known_by_copy(client: &Client) -> Vec<NodeRestAddress> {
     copy_of(client).into_iter().flat_map(|copy| copy.nodes).filter_map(address).collect()
 }
 
-/// Maps node names to the `given` addresses, other than that of `client`. Behind a NAT, these differ from the addresses
-/// that the nodes advertise.
+/// Maps node names to the `given` addresses, excluding the address of `client`. Behind a NAT, the given addresses
+/// differ from those that the nodes advertise.
 pub(super) fn given_by_name(client: &Client, given: &[String]) -> BTreeMap<String, String> {
     let named = |base: &String| {
         let copy = copy_of(&client.at(base).ok()?)?;
         Some((copy.nodes.into_iter().find(|node| node.started_at.is_some())?.name, base.clone()))
     };
-    // Query in parallel, since each node's response is delayed by waiting for offline nodes.
+    // Query in parallel, since each node waits for offline nodes before it responds.
     thread::scope(|scope| {
         let others = given.iter().filter(|base| *base != client.base());
         let asked: Vec<_> = others.map(|base| scope.spawn(move || named(base))).collect();

@@ -31,7 +31,7 @@ impl UnixSeconds {
         if !fits {
             return None;
         }
-        // Years begin in March, so that the leap day comes last.
+        // This calculation starts each year in March, so that the leap day comes last.
         let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
         let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - 719_468;
         Some(Self(((days * 24 + hour) * 60 + minute) * 60 + second))

@@ -119,8 +119,8 @@ fn standby_without_reachable_leader_is_not_ready() {
     assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
     becomes(200);
-    // A node that has just rejoined is ready as soon as a leader responds, but learns the staleness of its replica a
-    // moment later.
+    // A node that has just rejoined is ready as soon as a leader responds, but can serve stale reads only a moment
+    // later, once it knows how far its replica lags.
     let stale = || three.members[at].process().request("GET", "sites?consistency=stale", None).0;
     wait_for("the node serves stale reads", stale, |status| *status == 200);
     // The last surviving node still remembers the old leader, but must not report itself ready.

@@ -15,7 +15,7 @@ fn put(node: &Twind, value: u64) -> u16 {
 fn leader_with_full_disk_hands_over_leadership() {
     let Some(disk) = Disk::new("400m") else { return };
     let mut three = Three::start_on(Some(disk.data_dir()));
-    // First the free space is below the minimum for accepting writes, then it is zero.
+    // In round 1 the free disk space is below the minimum for accepting writes. In round 2 it is zero.
     for (round, left) in [(1, 1 << 20), (2, 0)] {
         let prefer = || (three.any().request("POST", "nodes/n1/prefer", None).0, three.active());
         wait_for("the node with the small disk leads", prefer, |now| *now == (204, 0));

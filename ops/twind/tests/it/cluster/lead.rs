@@ -31,8 +31,8 @@ fn prefer_and_drain_move_leadership() {
 #[twin_sim_kernel::test]
 fn leadership_stays_if_preferred_node_is_not_ready() {
     let three = Three::start();
-    // The leader still considers a paused node online for a moment, so the pause simulates a node that has just
-    // restarted.
+    // Pausing simulates a node that has just restarted: for a moment the leader still considers the node online,
+    // although it does not respond.
     let prefer = || {
         three.wait_until_healthy();
         let before = three.active();

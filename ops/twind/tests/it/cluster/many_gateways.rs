@@ -10,7 +10,8 @@ use super::reporting::addresses;
 use super::three::{Three, answer};
 
 const GATEWAYS: usize = 200;
-/// Maximum number of test attempts. On a busy machine, nodes miss heartbeats even without load from the gateways.
+/// Maximum number of test attempts. Retries are needed because on a busy machine nodes miss heartbeats even without
+/// load from the gateways.
 const ATTEMPTS: usize = 5;
 
 /// Gateways with one device each.

@@ -29,8 +29,8 @@ fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
         (status, made["code"].clone(), made["token"].clone())
     };
     for member in &three.members {
-        // Retried, because a node that stalls briefly counts as lost. Each attempt first waits for a healthy cluster,
-        // since the number of open invitations is limited.
+        // Retried, because a node that stalls briefly counts as lost, and the invitation to replace it is then granted.
+        // Each attempt first waits for a healthy cluster, so as not to reach the limit on open invitations.
         let ask = || {
             three.wait_until_healthy();
             replace(&three, &member.name)

@@ -48,8 +48,8 @@ impl Batch {
     }
 }
 
-/// Changes a price with `wait=applied`, and returns once the change is committed or refused. The thread yields the
-/// response.
+/// Sets the desired price with `wait=applied` on a new thread, and returns once the change is committed or refused.
+/// Joining the thread gives the response.
 fn patch_and_wait(node: &Twind, price: u64) -> JoinHandle<Response> {
     let path = format!("twins/t?wait=applied&timeout={}", WAIT_TIMEOUT.as_secs());
     let request = Request::api("PATCH", &path, &node.token).json(&json!({"desired": {"price": price}}));

@@ -53,7 +53,7 @@ async fn site_move_survives_killing_any_node_and_reports_apply_once() {
         assert_eq!((&reported["n"], &reported["$version"]), (&json!(last), &json!(last + 1)), "{}", member.name);
     }
 
-    // The failover of an additional cell is logged too.
+    // A failover in the second cell is logged too.
     let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
     let leader = wait_for("a node leads the second cell", leader, Value::is_string);
     three.members.iter_mut().find(|member| leader.as_str() == Some(&*member.name)).unwrap().kill();

@@ -13,7 +13,7 @@ use super::three::{Three, answer, twinctl};
 /// The local address that the nodes advertise to gateways. The test network forwards from it to the nodes.
 const FRONT: [u8; 4] = [127, 0, 0, 2];
 /// The one-way latency to a distant node. It exceeds the scheduling delay that a busy machine adds to the fastest of
-/// several probes.
+/// several round-trip time probes, so a near node cannot appear distant.
 const FAR: Duration = Duration::from_millis(150);
 
 /// Waits until different nodes lead the cells `east` and `west`, and returns their names.

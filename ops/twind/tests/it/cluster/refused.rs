@@ -54,8 +54,8 @@ async fn join_without_valid_invitation_is_refused_with_a_reason() {
     let from = |entry: &&Value| entry["from"].as_str().is_some_and(|from| from == "127.0.0.1");
     assert!(!message.is_empty() && message.iter().all(from), "{audit:?}");
 
-    // The active node cannot be removed. One standby is killed first: then neither remaining node may be removed, so an
-    // election just before the request cannot cause a removal.
+    // The active node cannot be removed. One standby is killed first, so that both remaining nodes are needed for a
+    // majority. The request then removes no node even if an election has just changed the leader.
     let lost = (three.active() + 1) % 3;
     three.members[lost].kill();
     let nodes = || three.any().request("GET", "nodes", None).1;

@@ -11,8 +11,8 @@ use super::three::{Three, answer, twinctl};
 use crate::process::{program, released_programs};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../twinctl/tests/chain-0.3.0");
-/// How long the test checks that nobody is paged: three coverage audit periods. With limits enabled, the alarm would
-/// open after two.
+/// How long the test waits before asserting that nobody was paged: three coverage audit periods. With limits enabled,
+/// the alarm would open after two periods.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[test]
@@ -35,7 +35,8 @@ fn released_example_chain_upgrades_node_by_node_and_pages_nobody_until_limits_ar
     let matches = |three: &Three| wait_for("the folder", || apply(three, &folder), is_unchanged);
     matches(&three);
 
-    // The rules trust the twin's `limit` tag. Only the coverage audit detects that it is too loose.
+    // The rules trust the twin's `limit` tag. Only the coverage audit detects that a limit of 80 is outside the allowed
+    // range.
     let probe = json!({"messages": {"twin": "{/id}", "reported": {"temperature": "/t"}}});
     answer(three.any(), "PUT", "templates/probe", Some(probe));
     answer(three.any(), "PATCH", "twins/store-1-fridge-1", Some(json!({"tags": {"limit": 80}})));

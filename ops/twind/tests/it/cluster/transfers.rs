@@ -39,7 +39,8 @@ fn transfers_among_twins_keep_their_sum_when_the_leader_is_killed() {
             for round in (0..usize::MAX).take_while(|_| !stops.load(Ordering::Relaxed)) {
                 let (from, to) = (id(round + number), id(round + 2 * number + 1));
                 let updates = [(from.as_str(), add(&client, &from, -1).1), (to.as_str(), add(&client, &to, 1).1)];
-                // An error is a conflict or an unknown outcome. Neither may change the sum.
+                // An error means a conflict or an unknown outcome. In both cases the sum of all `units` must stay the
+                // same.
                 if client.transact(&updates, &Key::None).is_ok() {
                     committed.fetch_add(1, Ordering::Relaxed);
                 }

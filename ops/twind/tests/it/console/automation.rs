@@ -68,7 +68,8 @@ fn critical_alarm_is_listed_before_many_warnings() {
     let Some(browser) = Browser::start() else { return };
     let fridge = WarmFridge::start();
     let client = fridge.node.client();
-    // The site `default` is listed before the fridge's site, so in site order its warnings would fill the first page.
+    // Opens 501 warnings in the site `default`, which is listed before the fridge's site. If alarms were ordered by
+    // site, these warnings would push the critical alarm off the first page.
     let labels = (0..501).map(|number| json!({"id": format!("label-{number}")}).to_string());
     let import = Request::new(Method::POST, ApiPath::new("imports"));
     client.send(&import.body("application/x-ndjson", labels.collect::<Vec<_>>().join("\n"))).unwrap();

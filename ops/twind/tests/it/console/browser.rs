@@ -37,7 +37,7 @@ impl Browser {
     /// Starts a browser. If chromedriver is not installed, reports the test as skipped and returns `None`.
     pub fn start() -> Option<Self> {
         twin_testkit::acquire_cluster_slot();
-        // The test picks the port: with port 0, chromedriver takes a free IPv6 port, and exits if another test uses
+        // Passes an explicit port. With port 0, chromedriver takes a free IPv6 port, and exits if another test uses
         // that port on IPv4.
         let port = format!("--port={}", twin_testkit::ports::free_port());
         let spawned = Command::new("chromedriver").arg(port).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
@@ -156,7 +156,7 @@ impl Browser {
         let poll = || {
             let page = self.text();
             if !page.contains(shown) {
-                // Fails while the button is disabled by its pending request.
+                // Errors are ignored, because the button is disabled while its request is pending.
                 let _ = self.try_keys(("xpath", &button(text)), ENTER);
             }
             page
@@ -190,7 +190,7 @@ impl Browser {
     pub fn sign_in(&self, token: &str) {
         self.write("token", token);
         let try_once = || {
-            // Fails while the button is disabled by its pending request.
+            // Errors are ignored, because the button is disabled while its request is pending.
             let _ = self.try_keys(("xpath", &button("Sign in")), ENTER);
             self.is_signed_in()
         };
@@ -211,7 +211,7 @@ impl Browser {
     /// Signs out, and retries if a busy cluster refuses the request.
     pub fn sign_out(&self) {
         let try_once = || {
-            // These calls fail if the menu is already open, or has disappeared.
+            // Errors are ignored, because the menu may already be open, or may have disappeared.
             let _ = self.try_keys(("css selector", "#account:not([open]) > summary"), ENTER);
             let _ = self.try_keys(("xpath", &button("Sign out")), ENTER);
             self.is_signed_in()
@@ -238,7 +238,7 @@ fn button(text: &str) -> String {
 /// Ends the session, which closes Chromium, and then kills chromedriver.
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Fails if no session was created, or the driver has exited.
+        // Errors are ignored, because the session may never have been created, or the driver may have exited.
         let _ = self.agent.delete(&self.session).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();

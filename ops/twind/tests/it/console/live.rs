@@ -31,8 +31,8 @@ fn hide(browser: &Browser, is_hidden: bool) {
     ));
 }
 
-/// Checks the live updates of the store `kassel` and its device `label-kassel`. The page must be signed in, and must
-/// not be on either screen yet.
+/// Checks that the screens of the store `kassel` and of its device `label-kassel` update live. The page must be signed
+/// in, and must not be on either screen yet.
 pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     let set = |name: &str| {
         assert_eq!(node.request("PATCH", "twins/label-kassel", Some(json!({ "desired": { name: 1 } }))).0, 200);
@@ -54,7 +54,7 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
         browser.shows(&format!("desired/{name} from none to 1"));
     }
 
-    // Retried, because a stream that was closed for too long is not resumed, which can happen on a busy machine.
+    // Retried, because on a busy machine the stream may stay closed for too long to be resumed.
     let show_again = || {
         browser.is_live();
         hide(browser, true);

@@ -122,7 +122,7 @@ fn operator_finds_unhealthy_store_and_patches_device_across_failover() {
     browser.shows("2 of 2 desired properties not applied");
     browser.is_accessible();
     let text = browser.text();
-    // The count is a lower bound, because a retried request may appear twice in the history.
+    // The markup may appear more than six times, because a retried request may be recorded twice in the history.
     assert!(
         text.matches(MARKUP).count() >= 3 + 3,
         "title and tags are shown as they are, and with the value in the history: {text}"

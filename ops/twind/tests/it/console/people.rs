@@ -24,7 +24,7 @@ impl Drop for Server {
     }
 }
 
-/// A chain of 14 stores in three cells. Every store has a warm fridge, and twelve are in the region `north`.
+/// A chain of 14 stores in three cells. Every store has a warm fridge, and twelve stores are in the region `north`.
 struct Chain {
     three: Three,
     provider: Option<Server>,

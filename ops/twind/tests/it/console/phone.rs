@@ -98,7 +98,7 @@ fn three_taps_acknowledge_an_alarm_in_each_language_and_a_mail_scanner_does_not(
         use_phone(&browser, site);
         mail.link().unwrap().clone_into(&mut link);
         browser.open(&link);
-        // The browser's `Intl` and the catalogue agree on numbers and plurals.
+        // The browser's `Intl` formats numbers and plurals in the same way as the translation catalogue.
         browser.shows(&format!("{}\u{a0}°C", language.number(-9.25, Some(1))));
         for count in ["0", "1", "2", "1000000"] {
             let script = format!(

@@ -39,7 +39,7 @@ fn short_description_location(dir: &Path, node_url: &str) -> &'static str {
 /// Starts nginx. If it is not installed, reports the test as skipped and returns `None`.
 fn start_nginx(dir: &Path, port: u16, node_url: &str) -> Option<Process> {
     let location = MANUAL.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
-    // Lowers the body limit to nginx's default.
+    // Points the manual's example at the node, and lowers its request body limit to nginx's default.
     let location = location.replace("http://127.0.0.1:8080", node_url).replace("128m", "1m");
     let temporary =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();

@@ -47,7 +47,8 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     browser.shows("Restored price of a: 2");
     assert_eq!(desired("price"), 2);
 
-    // Search results are not updated by events, so the page misses both of the other user's writes.
+    // Search results are not updated by events, so the page does not see the two `set_price` writes below, which
+    // simulate another user.
     wait_for("the list has reloaded", || browser.text(), |text| !text.contains("Was 2"));
     let set_price = |price: f64| {
         assert_eq!(node.request("PATCH", "twins/a", Some(json!({ "desired": { "price": price } }))).0, 200);

@@ -334,7 +334,8 @@ fn duplicate_client_id_is_audited_even_from_one_address() {
     };
     let (mut first, second) = (sign_in(), sign_in());
     assert_eq!(first.read(), None);
-    // A conflict is counted before the newer connection gets its CONNACK.
+    // A credential conflict is counted before the newer connection gets its CONNACK, so the metric can be read without
+    // waiting.
     let conflicts = || node.twind.metric(r#"twinmesh_security_events_total{event="credential-conflict"}"#);
     assert_eq!(conflicts(), 0, "a single reconnect is normal after a network loss");
     let _third = sign_in();

@@ -143,8 +143,8 @@ fn a_job_is_announced_once_and_not_to_a_new_subscription() {
     let mut client = resume();
     has_no_notification(&mut client);
 
-    // No later packet from the client confirms this notification, so the node must assume that it was lost, and resend
-    // it.
+    // The client sends no packet after this notification, so its delivery is unconfirmed. The node must assume that it
+    // was lost, and resend it.
     node.desire("lamp-8", job("next"));
     assert_eq!(receive(&mut client).1["execution"]["jobId"], "next");
     let mut client = resume();

@@ -115,7 +115,7 @@ fn wait_until_delivered(node: &Node, at: &str) {
     );
 }
 
-/// Pings from the device until the property at `at`, which was sent with QoS 0, counts as delivered.
+/// Sends pings from the device until the property at `at`, which the node sent with QoS 0, counts as delivered.
 fn ping_until_delivered(device: &mut Client, node: &Node, at: &str) {
     let poll = || {
         device.send(0xC0, &[]);
@@ -133,7 +133,8 @@ fn qos_0_change_is_resent_until_a_later_packet_confirms_it() {
     let mut lamp = connect_device(&node, &certificate);
     assert_eq!(lamp.subscribe_with(DESIRED, 0), 0);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
-    // A QoS 0 change is resent, because the connection may have died before it arrived.
+    // A change sent with QoS 0 is resent after a reconnect, because the old connection may have died before the change
+    // arrived.
     drop(lamp);
     let mut lamp = connect_device(&node, &certificate);
     assert_eq!(patch(&mut lamp), json!({ "a": 1, "b": 1 }));
@@ -298,7 +299,7 @@ fn telemetry_of_256_kib_or_with_large_integers_arrives_intact() {
     let large = json!({ "picture": "x".repeat(256 * 1024 - 14) });
     lamp.publish(topic, large.to_string());
     assert_eq!(body(), large);
-    // This integer is beyond the range that a twin stores exactly.
+    // An event's body preserves even an integer that is too large for a twin to store exactly.
     lamp.publish(topic, r#"{"ns":1766366109123456789}"#);
     assert_eq!(body(), json!({ "ns": 1_766_366_109_123_456_789_u64 }));
 }
@@ -345,7 +346,7 @@ fn refused_report_is_audited() {
     lamp.publish("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"a b":1}"#);
     node.wait_for_audit("messages-refused");
     node.wait_for_audit("properties/reported/?$rid=1");
-    // Another device's refusal within the same minute is also audited.
+    // A refused report from another device within the same minute is also audited.
     let key = node.register("lamp-8");
     Client::signed_in(&node, "lamp-8", &key, true).publish("twins/lamp-8/reported", "21.5 C");
     node.wait_for_audit("twins/lamp-8/reported");

@@ -1,5 +1,5 @@
-//! Tests devices whose site is in an additional cell that another node leads. Each MQTT dialect must work at any node,
-//! even after the site has moved.
+//! Tests devices whose site is in a second cell, which has a different leader than the first. Each MQTT dialect must
+//! work at any node, even after the site has moved.
 
 use std::panic::AssertUnwindSafe;
 
@@ -45,8 +45,8 @@ fn connect_when_served(connect: impl Fn() -> Client, (id, user, password): (&str
     client.unwrap()
 }
 
-/// Runs an exchange with a node, and retries it if it panics. The leader may change midway, and real devices then
-/// reconnect too.
+/// Runs an exchange with a node, and retries the exchange if it panics. The leader may change midway, in which case a
+/// real device would also reconnect.
 fn retry_exchange(what: &str, speak: impl Fn()) {
     let spoken = || std::panic::catch_unwind(AssertUnwindSafe(&speak)).is_ok();
     wait_for(what, spoken, |is_whole| *is_whole);
@@ -167,7 +167,8 @@ fn site_move_preserves_device_access_and_lockouts() {
         made["key"].as_str().unwrap().to_owned()
     };
     let (key, stolen_key) = (register("lamp"), register("stolen"));
-    // A certificate replaces a stolen key, and stays registered when the twin is deleted.
+    // Replaces a stolen key with a certificate. The key must stay invalid even after the twin is deleted and the site
+    // has moved.
     let (replacing, certificate) = (Certificate::new(dir.path(), "stolen"), Certificate::new(dir.path(), "thing"));
     request_until(
         node,
@@ -188,7 +189,7 @@ fn site_move_preserves_device_access_and_lockouts() {
             || node.twind.request("DELETE", "twins/stolen", None).0,
             |status| matches!(status, 204 | 404),
         );
-        // A long election cancels the move, so repeat the request.
+        // The request is repeated, because a long election cancels the move.
         let moved = || node.twind.request("PUT", "sites/store", Some(json!({"place": {"cell": cell}}))).1;
         wait_for("the store has moved", moved, |site| {
             site["place"]["cell"] == cell && site["place"]["moving"].is_null()

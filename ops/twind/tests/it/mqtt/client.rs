@@ -18,8 +18,8 @@ use super::quic::QuicStream;
 /// Timeout for every read.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The keep-alive interval sent in CONNECT. This client sends no pings, so the node closes the connection as idle if a
-/// test outlasts the interval.
+/// The keep-alive interval sent in CONNECT, in seconds. This client sends no pings, so the node closes the connection
+/// as idle if a test outlasts the interval.
 pub const KEEP_ALIVE_S: u16 = 1200;
 
 trait Stream: Read + Write {}
@@ -144,7 +144,7 @@ impl Client {
     }
 
     pub fn write(&mut self, bytes: &[u8]) {
-        // The write fails if the node has closed the connection, which tests detect by reading.
+        // Errors are ignored: the write fails if the node has closed the connection, and tests detect that by reading.
         let _ = self.0.write_all(bytes).and_then(|()| self.0.flush());
     }
 

@@ -161,7 +161,7 @@ fn service_sdk_registers_updates_and_calls_a_device() {
 
     let shown = office.do_(json!(["get_device", "lamp-7"]));
     assert_eq!(shown["authentication"]["symmetric_key"]["primary_key"], *device_key);
-    // A device has its own etag, which is independent of its twin's.
+    // The device's original etag still matches, because it is independent of the twin's etag.
     office.do_(json!(["delete_device", "lamp-7", made["etag"]]));
     for gone in [json!(["get", "lamp-7"]), json!(["get_device", "lamp-7"]), json!(["delete_device", "lamp-7"])] {
         assert_eq!(office.refused(gone), error(404, "DeviceNotFound"));

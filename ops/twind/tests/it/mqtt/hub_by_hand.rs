@@ -23,7 +23,7 @@ impl<'a> Office<'a> {
         Self::of_site(node, "default")
     }
 
-    /// Creates a back office whose access policy has the scope `operate`, and registers devices in `site`.
+    /// Creates a back office. Its access policy has the scope `operate`, and assigns new devices to `site`.
     pub fn of_site(node: &'a Node, site: &str) -> Self {
         let key = policy(node, "office", json!({ "scope": "operate", "azureSite": site }));
         Self { node, token: format!("{}&skn=office", token(&key, &node.host, ENDS)) }

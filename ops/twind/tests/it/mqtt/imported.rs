@@ -61,8 +61,8 @@ fn imported_credentials_work_and_locked_out_devices_are_reported() {
     let has_way_out =
         |result: &Value| result["lockedOut"].as_str().is_some_and(|why| why.contains("give the device a key"));
     assert!(results[3..].iter().all(has_way_out) && !has_way_out(&results[2]), "{results:?}");
-    // The disabled device goes first, because the audit log records details only for the first refusal per source and
-    // reason in each minute.
+    // The disabled device connects first, because the audit log records details only for the first refusal per source
+    // and reason in each minute.
     assert_eq!(sign_in(&node, "valve-3", FIRST), 5);
     node.wait_for_audit("the device is disabled");
     assert_eq!((sign_in(&node, "valve-1", FIRST), sign_in(&node, "valve-1", SECOND)), (0, 0));

@@ -62,7 +62,8 @@ fn the_sdk_for_nodejs_schedules_a_method_and_reads_each_devices_outcome() {
     let Some(mut device) = Device::start(&node, "lamp", &node.register("lamp")) else { return };
     device.do_(json!(["take_calls"]));
     device.do_(json!(["patch", { "t": 1 }]));
-    // The SDK may subscribe to method calls only after the device script has answered the test's command, so retry.
+    // Retried, because the SDK's subscription to method calls may still be pending when the device script answers
+    // `take_calls`.
     let call = || node.twind.request("POST", "twins/lamp/methods/reboot", Some(json!({})));
     wait_for("the device answers the call", call, |(status, _)| *status == 200);
     let counts =

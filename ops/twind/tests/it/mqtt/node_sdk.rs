@@ -25,8 +25,8 @@ fn nodejs_device_sdk_reports_receives_and_answers_across_a_restart() {
     node.desire("lamp-7", json!({ "price": 4 }));
     while device.next_event("desired")["price"] != 4 {}
     device.do_(json!(["take_calls", "reboot"]));
-    // Retry the call: the SDK subscribes only after the device script has answered the test's command, and reconnects
-    // by itself after the restart.
+    // Retried, because the SDK's subscription may still be pending when the device script answers the test's command.
+    // After the restart, the SDK may also still be reconnecting.
     let call = |node: &Node| {
         let call = || node.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({ "payload": { "x": 1 } })));
         wait_for("the device answers the call", call, |(status, _)| *status != 409)

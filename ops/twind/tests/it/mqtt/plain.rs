@@ -210,8 +210,8 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     let (key, mut events) = (node.register("lamp-7"), node.events());
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     let topic = "twins/lamp-7/events/log";
-    // The longest payload string: the packet size limit minus the fixed header, the topic with its length, the packet
-    // id, and the JSON quotes.
+    // The maximum length of the payload string: the packet size limit minus the fixed header, the length-prefixed
+    // topic, the packet id, and the JSON quotes.
     let room = 272 * 1024 - (4 + 2 + topic.len() + 2 + 2);
     client.publish(topic, json!("x".repeat(room)).to_string());
     let event = events.find(|event| event["name"] == "log").unwrap();

@@ -81,7 +81,7 @@ fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str) {
             .arg(format!("{}/tests/it/mqtt/{script}", env!("CARGO_MANIFEST_DIR")))
             .arg(&node.host)
             .arg(node.ca_file());
-        // The provisioning client for Node.js has no option for a CA.
+        // The provisioning client for Node.js has no option for a CA certificate, so pass it through the environment.
         command.env("NODE_EXTRA_CA_CERTS", node.ca_file());
         let output = command.arg(id).args(secret).output().unwrap();
         assert!(output.status.success(), "{id}: {}", String::from_utf8_lossy(&output.stderr));

@@ -28,7 +28,7 @@ fn idle_tls_connections_do_not_lock_out_devices() {
     let agree = |from: u8| -> Vec<_> {
         let agreed = (0..350).map(|_| {
             let mut stream = tls(Ipv4Addr::new(127, 201, 0, from), &node, trusting(&node), (8883, "mqtt"));
-            // The handshake fails if the connection is evicted.
+            // Errors are ignored, because the handshake fails if the node evicts the connection.
             let _ = stream.conn.complete_io(&mut stream.sock);
             stream
         });

@@ -78,7 +78,7 @@ fn websocket_upgrade_with_aws_signature_v4_is_refused_with_advice() {
     )
     .unwrap();
     let mut answer = String::new();
-    // A connection that is closed without TLS's `close_notify` makes the read fail.
+    // Errors are ignored, because the read fails if the connection is closed without TLS's `close_notify`.
     let _ = stream.read_to_string(&mut answer);
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let body: serde_json::Value = serde_json::from_str(body).unwrap();

@@ -10,7 +10,7 @@ use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
 use crate::tcp_proxy::NodeProxy;
 
-/// Rows per second. At this rate the recording outlasts any test.
+/// The replay rate, in rows per second. At this rate the recording outlasts any test.
 const RATE: &str = "20";
 
 fn rising(simulator: &Simulator) {

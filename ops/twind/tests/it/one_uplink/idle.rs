@@ -14,7 +14,7 @@ async fn heartbeats_of_idle_gateways_share_packets() {
     store.wait_for_holder(GATEWAYS).await;
     let seen = || (store.node.metric("twinmesh_heartbeats_total"), node_proxy.packets());
     let mut before = seen();
-    // With a link per gateway, each heartbeat would take two packets, counting its ack.
+    // If each gateway had its own link, each heartbeat would take two packets, including its ack.
     let share_packets = |_: &_| {
         let now = seen();
         let (heartbeats, packets) = (now.0 - before.0, now.1 - before.1);

@@ -57,8 +57,8 @@ impl Network {
     }
 }
 
-/// Relays one connection. Its first frame names the sending gateway, which the relay needs to check whether the route
-/// is cut.
+/// Relays one connection. The first frame names the sending gateway, so the relay can check whether the route from that
+/// gateway is cut.
 async fn carry(
     other: TcpStream,
     to: usize,

@@ -41,7 +41,7 @@ async fn site_shows_why_pinned_gateway_cannot_hold_uplink() {
     let mut store = Store::open(1);
     // A documentation address (TEST-NET-1), which the gateway cannot bind.
     store.add(Lan::new("192.0.2.1:7443"), None);
-    // The gateway briefly has no session while it switches to its proxy.
+    // Waits for both gateways to be connected, because g2 briefly has no session while it switches to its proxy.
     assert_eq!(store.wait_for_holder(2).await, 1);
     store.report(2, 1).await;
     let lacks = |store: &Store| store.site()["uplink"]["proxyLacks"].clone();

@@ -5,8 +5,8 @@ use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_graceful_stops_of_the_holder_hand_over_the_uplink_without_backoff() {
-    /// The number of stops. It exceeds the four holder changes allowed without a backoff, because graceful handovers
-    /// must not count towards that limit.
+    /// The number of stops. It exceeds the four holder changes allowed without a backoff, to check that graceful
+    /// handovers do not count towards that limit.
     const TIMES: usize = 6;
     let store = Store::open(0);
     let simulators: Vec<Simulator> = (1..=3)

@@ -30,7 +30,7 @@ pub struct Store {
     dirs: Vec<TempDir>,
 }
 
-/// The system clock, whose monotonic time a test can advance.
+/// A wrapper of the system clock that lets a test advance the monotonic time.
 pub struct AheadClock {
     system: SystemClock,
     ahead: Mutex<Duration>,

@@ -7,8 +7,8 @@ use serde_json::json;
 use twin_sim_cluster::{Plan, back_up, scenario, start_chillers};
 use twin_workloads::coverage::Probe;
 
-/// The probes work, so only the typo in the restored template hides the temperature. The chillers are checked after the
-/// restore.
+/// The probes work, so only the typo in the restored template keeps the temperature from reaching the twins. The
+/// chillers are checked after the restore.
 #[twin_sim_kernel::test]
 fn a_fault_that_returns_with_a_restore_is_noticed() {
     scenario(Plan { nodes: 1, ..Plan::default() }, |world| {

@@ -165,8 +165,8 @@ fn a_cell_that_has_lost_two_nodes_is_recovered_before_they_are_replaced() {
     });
 }
 
-/// Two of the three nodes listed for the cell are voters, but during a membership change Raft also needs a majority of
-/// the previous voters.
+/// Two of the three nodes listed for the cell are voters, yet the cell has no quorum: during a membership change, Raft
+/// also needs a majority of the previous voters.
 #[twin_sim_kernel::test]
 fn doctor_advises_to_recover_a_cell_that_has_lost_a_node_during_a_change_of_voters() {
     scenario(Plan::default(), |world| {

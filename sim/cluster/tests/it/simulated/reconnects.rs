@@ -40,7 +40,7 @@ fn a_slow_node_sheds_connections_and_each_gateway_needs_about_one_handshake() {
         for number in 0..GATEWAYS {
             start_gateway(world, "store-1", &format!("box-{number}"), &[]);
         }
-        // With the latency of a store's uplink, a handshake takes longer than one pause of the node.
+        // Gives the links the latency of a store's uplink, so that a handshake takes longer than one pause of the node.
         let machines = world.machines();
         let (nodes, boxes) = machines.split_at(3);
         for (node, gateway) in nodes.iter().flat_map(|node| boxes.iter().map(move |gateway| (node, gateway))) {

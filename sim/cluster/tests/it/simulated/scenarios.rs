@@ -204,7 +204,8 @@ fn a_paused_node_soon_reaches_a_leader_that_has_restarted_meanwhile() {
             lead();
             world.await_health();
 
-            // The leader's acknowledgements wait in the standby's socket, which makes their round trip very long.
+            // While the standby is paused, the leader's acknowledgements queue in its socket, so the standby measures a
+            // very long round-trip time.
             let [first, second] = [leader, standby].map(|node| node.process().unwrap());
             first.pause();
             sleep(Duration::from_millis(600));

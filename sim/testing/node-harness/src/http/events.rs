@@ -33,7 +33,7 @@ impl Events {
     pub fn line(&mut self) -> String {
         loop {
             let mut line = String::new();
-            // A node may close the connection inside a chunk.
+            // Tolerate an unexpected EOF: a node may close the connection in the middle of a chunk.
             if let Err(error) = self.body.read_line(&mut line) {
                 assert_eq!(error.kind(), ErrorKind::UnexpectedEof, "{error}");
             }

@@ -23,7 +23,7 @@ pub struct Incoming<S> {
 }
 
 impl<S: Read> Incoming<S> {
-    /// Reads the head of a response. A body that is not chunked ends with the connection.
+    /// Reads the head of a response. If the body is not chunked, it extends until the connection closes.
     pub fn new(stream: S) -> io::Result<Self> {
         let mut reader = BufReader::new(stream);
         let head = read_head(&mut reader)?;
@@ -77,7 +77,7 @@ impl<S: Read> Incoming<S> {
         })
     }
 
-    /// The connection, to read the remaining bytes with their framing.
+    /// Returns the underlying connection, for reading the remaining bytes without decoding the chunks.
     pub fn into_raw(self) -> BufReader<S> {
         self.reader
     }

@@ -15,7 +15,7 @@ pub struct Response {
     pub status: u16,
     /// The status line and the headers, as they were sent.
     pub head: String,
-    /// The body, without the framing of chunks.
+    /// The body, with any chunked encoding removed.
     pub body: Vec<u8>,
 }
 

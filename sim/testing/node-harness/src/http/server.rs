@@ -101,7 +101,8 @@ impl Received {
     }
 }
 
-/// A response that closes its connection. `status` is a code and a reason, and each line of `headers` ends with CRLF.
+/// Formats a response with `Connection: close`. `status` is a code and a reason, and each line of `headers` ends with
+/// CRLF.
 ///
 /// Without a `body` there is no `Content-Length`: whatever the server writes next is the body.
 pub fn response_text(status: &str, headers: &str, body: Option<&str>) -> String {

@@ -16,7 +16,8 @@ use crate::codec;
 use crate::limits::FRAME_BYTES;
 use crate::space::FileSpace;
 
-/// A slot whose live entries fill less than 1/N of it is emptied by relocating them, before the file grows.
+/// A slot is sparse if its live entries fill less than 1/N of it. Before the file grows, a sparse slot is freed by
+/// relocating its entries.
 const SPARSE_PART: u64 = 4;
 
 /// Minimum number of full frames that fit into a slot. Lowers the frame size in journals with small slots.
@@ -59,7 +60,7 @@ impl Journal {
         Arc::clone(&self.file) as Arc<dyn StorageBackend>
     }
 
-    /// The node that the file belongs to, once claimed.
+    /// The node that owns the file, or `None` if no node has claimed it yet.
     pub(crate) fn node(&self) -> Option<&str> {
         self.header.node.as_deref()
     }
@@ -96,8 +97,8 @@ impl Journal {
         self.file.close()
     }
 
-    /// Writes a frame, and returns its offset. If the frame needs a new slot, that slot starts with `roots`, the
-    /// groups' metadata before this frame. The frame is durable after the next [`Self::sync`].
+    /// Writes a frame, and returns its offset. `roots` is the groups' metadata before this frame; if the frame needs a
+    /// new slot, `roots` is written at the start of that slot. The frame is durable after the next [`Self::sync`].
     pub(in crate::log) fn append(
         &mut self,
         frame: &mut JournalFrameBuilder,
@@ -218,8 +219,9 @@ impl Journal {
         Ok(slot)
     }
 
-    /// Writes a journal with the same content into an empty file, durably: the slots that are in use, and a spare one.
-    /// Frames hold no file offsets and slots are ordered by their sequence numbers, so a slot may move.
+    /// Durably copies the journal into the empty file `target`, keeping only the slots that are in use, plus a spare
+    /// slot. A slot's position may change, because frames hold no file offsets and slots are ordered by their sequence
+    /// numbers.
     pub(crate) fn copy_live_slots(&self, target: &dyn StorageBackend) -> io::Result<()> {
         let is_live = |at: &usize| self.slots[*at].entries > 0 || Some(*at) == self.current;
         let mut live: Vec<usize> = (0..self.slots.len()).filter(is_live).collect();
@@ -232,7 +234,7 @@ impl Journal {
             target.write(self.slot_at(to), &bytes)?;
         }
         let mut header = JournalHeader { slots: live.len() as u64 + 1, ..self.header.clone() };
-        // One write for each copy of the header. Each also syncs the file.
+        // Write both copies of the header. Each write also syncs the file.
         for _ in 0..2 {
             header.opening += 1;
             header.write(target)?;
@@ -240,8 +242,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the oldest slot with few live entries, if no free slot is left besides the spare. Its entries should be
-    /// relocated.
+    /// Returns the oldest sparse slot, whose live entries should be relocated. Returns `None` while a free slot is left
+    /// besides the spare.
     pub(in crate::log) fn sparse(&self) -> Option<usize> {
         if self.count_unused() > usize::from(self.keeps_spare) {
             return None;

@@ -34,11 +34,11 @@ pub(in crate::log) enum JournalItemKind {
     /// A log entry. If its index is already in the log, it is a copy that was relocated from a slot that is to be
     /// reused.
     Entry = 1,
-    /// The vote.
+    /// A group's Raft vote.
     Vote = 2,
-    /// The committed id.
+    /// A group's committed log id.
     Committed = 3,
-    /// The id up to which the log is purged.
+    /// The log id up to which a group's log is purged.
     Purged = 4,
     /// A truncation: the log ends before this index.
     Truncated = 5,
@@ -80,7 +80,7 @@ pub(super) struct JournalFrameHeader {
     pub(super) number: u64,
     /// Number of the last frame that was durable when this frame was written.
     pub(super) durable: u64,
-    /// The file's opening number when the frame was written.
+    /// The file's opening number (`JournalHeader::opening`) when the frame was written.
     pub(super) opening: u64,
 }
 

@@ -30,7 +30,7 @@ pub(super) struct JournalHeader {
     /// The minimum number of slots in the file. A shorter file was truncated.
     #[serde(default)]
     pub(super) slots: u64,
-    /// The node that the file belongs to, once claimed.
+    /// The node that owns the file, or `None` if no node has claimed it yet.
     pub(super) node: Option<String>,
 }
 

@@ -47,8 +47,8 @@ impl From<io::Error> for JournalOpenError {
 }
 
 impl Journal {
-    /// Opens the journal. If it is missing or empty, creates it with slots of `slot_bytes`, or fails if `was_made` says
-    /// that it existed before and so was lost.
+    /// Opens the journal. If the file is missing or empty, creates it with slots of `slot_bytes`. If `was_made` is set,
+    /// the journal existed before, so a missing or empty file means data loss and is an error.
     pub(in crate::log) fn open(
         disk: &dyn Disk,
         space: &Arc<DiskSpace>,
@@ -91,7 +91,7 @@ impl Journal {
             JournalOpenError::Damaged(cause) => OpenError::Damaged { path: path(), cause },
         })?;
 
-        // **Invariant:** the number of an opening is durable before its first frame is written.
+        // **Invariant:** a new opening number is durable before any frame is written with it.
         header.opening += 1;
         header.write(&*file).map_err(io)?;
         opened.journal.header = header;
@@ -124,7 +124,7 @@ impl Journal {
 /// Locks the file for this process alone.
 fn lock(file: &dyn StorageBackend) -> io::Result<()> {
     match file.try_lock_range(Bound::Included(0), Bound::Unbounded) {
-        // Without file locks, proceed unlocked, as redb does.
+        // If the file system does not support locks, proceed without a lock, as redb does.
         Ok(true) | Err(BackendError::Unsupported) => Ok(()),
         Ok(false) => Err(io::ErrorKind::WouldBlock.into()),
         Err(BackendError::Io(error)) => Err(error),
@@ -136,7 +136,7 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
 struct SlotFrameReader<'a> {
     file: &'a dyn StorageBackend,
     sequence: u64,
-    /// The highest opening number that a valid frame may have: that of the file's header.
+    /// The highest opening number that a valid frame may have, which is the opening number in the file's header.
     opening_max: u64,
     at: u64,
     /// End of the slot.
@@ -281,8 +281,8 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     journal.last = last.number;
     check_for_lost_frames(&*file, walk.at..walk.end, newest.0..=newest.0, last.number)?;
     check_unstarted_slots(newest.0, last.number)?;
-    // Until a slot is first reused, slots are started in file order, so any non-zero bytes after the end come from a
-    // torn write.
+    // Until a slot is first reused, slots are started in file order, and the space after the last frame has never been
+    // used. So any non-zero bytes there come from a torn write.
     let is_first_round = newest.0 == newest.1 as u64 + 1;
     let mut unfinished_bytes = torn_write_bytes(&*file, &walk, is_first_round)?;
     // The torn write may also have been the start of another slot.
@@ -336,8 +336,8 @@ fn torn_write_bytes(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, res
     frame::claimed_bytes(file, behind.at, behind.end, behind.sequence, number)
 }
 
-/// Fails if a durable frame was lost. The proof is a frame in `part`, from a slot in `sequences`, that records a frame
-/// after `last` as durable.
+/// Fails if a durable frame was lost. Scans the byte range `part` for a frame that has a slot sequence number in
+/// `sequences` and that records a frame numbered above `last` as durable.
 fn check_for_lost_frames(
     file: &dyn StorageBackend,
     part: Range<u64>,

@@ -1,5 +1,5 @@
-//! One group's part of a backup of several cells. The caller fixes the part's *point* (the checkpoint whose state it
-//! captures) together with those of the other parts.
+//! One group's part of a backup of several cells. The caller chooses each part's *point* (the checkpoint whose state
+//! the part captures), and coordinates the points of all parts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl BackupPart {
         Ok(())
     }
 
-    /// Queues those of `rows` that exist in the checkpoint chosen by [`Self::fix_point`]. Does blocking I/O.
+    /// Queues each of `rows` that exists in the checkpoint chosen by [`Self::fix_point`]. Does blocking I/O.
     pub fn queue_existing(&mut self, rows: Vec<BackupRow>) -> Result<(), BackupError> {
         let point = self.point.as_ref().ok_or(BackupError::Malformed("rows were requested before the point"))?;
         let mut whole_key = Vec::new();

@@ -62,7 +62,7 @@ pub enum BackupError {
     /// The backup contains data that is not a valid row.
     #[error("malformed backup data: {0}")]
     Malformed(&'static str),
-    /// A family that this release does not know.
+    /// The backup contains a key family that this release does not know.
     #[error(
         "record type {0} is not known to this release: restore with the release that wrote the backup, or a newer one"
     )]
@@ -120,7 +120,7 @@ pub struct Backup {
     /// replaced.
     pub(super) prefix: u32,
     phase: BackupPhase,
-    /// Chunks that are read and not yet returned.
+    /// Chunks that have been read from the file but not yet returned.
     ready: VecDeque<BackupChunk>,
     /// Whether the previous chunk consisted of changed rows that were read again.
     reread: bool,
@@ -192,7 +192,7 @@ impl BackupSource {
 }
 
 impl Backup {
-    /// Waits for a checkpoint, so that the backup has everything that was applied before the call.
+    /// Requests a checkpoint and waits for it, so that the backup includes every entry applied before the call.
     pub async fn checkpoint(&self) -> Result<(), BackupError> {
         let (reply, done) = oneshot::channel();
         self.shared.send(CheckpointCommand::Now { reply }).map_err(|_| BackupError::ShutDown)?;
@@ -421,7 +421,7 @@ fn read_next_rows(
         BackupReadProgress::Nothing => (Family::ALL[0], row_key(number, &[])),
         BackupReadProgress::UpTo((family, key)) => {
             let mut behind = row_key(number, key);
-            // Appending a zero byte gives the smallest greater key.
+            // Appending a zero byte gives the key's immediate successor in sort order.
             behind.push(0);
             (*family, behind)
         }

@@ -18,7 +18,7 @@ pub(crate) type BackupTrackers = BTreeMap<u64, BackupChangeTracker>;
 /// How far the backup has scanned the current group.
 #[derive(Debug, Default)]
 pub(super) enum BackupReadProgress {
-    /// No row was read, so the scan will see every change.
+    /// No row has been read yet, so changes need not be tracked.
     #[default]
     Nothing,
     /// The scan has read up to and including this row.
@@ -29,9 +29,9 @@ pub(super) enum BackupReadProgress {
 
 /// The changed rows that the checkpointer records for a backup.
 ///
-/// **Invariant:** the checkpointer records changes before it replaces the checkpoint view, and holds the same lock that
-/// the backup holds to take a view and update its progress. So if a checkpoint replaces a row, either the backup has
-/// already read the row and the change is recorded, or the backup will read the row from that checkpoint or a later
+/// **Invariant:** the checkpointer records changes before it replaces the checkpoint view, under the same lock that the
+/// backup holds while it takes a view and updates its progress. So if a checkpoint replaces a row, either the backup
+/// has already read the row and the change is recorded, or the backup will read the row from that checkpoint or a later
 /// one.
 #[derive(Debug, Default)]
 pub(crate) struct BackupChangeTracker {
@@ -82,7 +82,7 @@ impl BackupChangeTracker {
         }
     }
 
-    /// Records those rows of an upcoming checkpoint that the backup has already read.
+    /// Records the rows that an upcoming checkpoint changes, if the backup has already read them.
     pub(in crate::state) fn note(&mut self, group: CellId, rows: &DirtyRows) {
         if self.group != Some(group) || self.broken.is_some() {
             return;

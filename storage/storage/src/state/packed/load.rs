@@ -153,7 +153,8 @@ impl GroupReader {
             return;
         }
         let view = &mut *self.group.view.write();
-        // **Invariant:** until the next checkpoint, every change since the read is among the dirty rows.
+        // **Invariant:** if no checkpoint was published since `base` was read, every later change is still in the dirty
+        // rows.
         if Arc::ptr_eq(base, &self.shared.base.read()) {
             let packed = view.packed.get_or_insert_with(|| PackedTwins::new(&self.shared.budgets));
             for (id, rows) in twins {

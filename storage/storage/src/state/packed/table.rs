@@ -38,7 +38,8 @@ pub(in crate::state) struct PackedTwins {
     count: usize,
     /// Number of eviction attempts so far. Its hash picks the next twin to evict.
     draws: u64,
-    /// Bytes of memory that are not shared with dirty rows. `charged_bytes` is the value last reported to `budgets`.
+    /// Bytes of the packed twins that are not shared with dirty rows. `charged_bytes` is the value of this field that
+    /// was last reported to `budgets`.
     own_bytes: u64,
     charged_bytes: u64,
     active: SharedLayer,
@@ -193,7 +194,7 @@ impl PackedTwins {
 }
 
 /// Copies a hot row. One byte of spare capacity makes `Bytes` allocate its reference count now, and not on the thread
-/// that first clones it.
+/// that first clones the row.
 fn copy_hot(row: &[u8]) -> Bytes {
     let mut copy = Vec::with_capacity(row.len() + 1);
     copy.extend_from_slice(row);

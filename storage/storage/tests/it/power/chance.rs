@@ -16,7 +16,7 @@ use super::witness::Witness;
 use crate::faulty_disk::{FaultyDisk, PowerCutEffect, SeededRng};
 use crate::world::{CELL, OTHER, barrier, batch, log_id};
 
-/// A group that writes once and then stays idle. Its entries must not prevent the reuse of slots.
+/// A group that writes once and then stays idle. Its entries must not prevent the reuse of journal slots.
 const QUIET: CellId = CellId::new(3);
 const STEPS: u64 = 70;
 /// The power is cut at a disk call whose number is random and below this bound. A script that makes fewer calls
@@ -114,7 +114,8 @@ async fn steps(
     Ok(())
 }
 
-/// Runs a script until its end or the first error, and returns each group's witness.
+/// Runs a script until its end or the first error, and returns each group's `Witness` (its record of attempted and
+/// acknowledged writes).
 async fn run(disk: &FaultyDisk, seed: u64) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
     let mut groups = [CELL, OTHER].map(|cell| ActiveGroup::of(&storage, cell));

@@ -1,5 +1,5 @@
-//! Power-cut tests: a fixed script of storage operations, with the power cut at its disk calls, and random scripts
-//! generated from a seed.
+//! Power-cut tests. They run a fixed script of storage operations, and random scripts generated from a seed, and cut
+//! the power during the scripts' disk calls.
 
 mod chance;
 mod cuts;

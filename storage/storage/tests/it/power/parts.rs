@@ -49,7 +49,7 @@ async fn snapshot() -> (SnapshotMeta, Vec<Bytes>) {
     (snapshot.meta, snapshot.snapshot.into_chunks().map(|chunk| chunk.expect("read")).collect())
 }
 
-/// A storage whose state file covers entry 1.
+/// Creates a storage whose last checkpoint covers the log up to entry 1.
 async fn prepared(disk: &FaultyDisk) -> (Storage, StateMachine) {
     let storage = Storage::open(options(disk)).expect("a fresh disk");
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
@@ -150,7 +150,7 @@ async fn reads_continue_while_a_multi_part_checkpoint_waits_for_disk_space() {
     let entries = heads.chunks(ROWS).zip(1..).map(|(rows, index)| batch(1, index, index, rows.to_vec()));
     apply(&mut machine, std::iter::once(barrier(1, 0, 0)).chain(entries).collect()).await;
     storage.checkpoint().await.expect("there is room yet");
-    // Leave enough space for the first parts only.
+    // Leave only enough disk space for the checkpoint's first few transactions.
     disk.leave_room(Some(140_000));
     apply(&mut machine, vec![rewrite(5)]).await;
     let reads = async {

@@ -170,7 +170,8 @@ impl Replica {
     }
 }
 
-/// Runs the script on a fresh disk until its end or the first error, and returns each group's witness.
+/// Runs the script on a fresh disk until its end or the first error, and returns each group's `Witness` (its record of
+/// attempted and acknowledged writes).
 pub(crate) async fn run(disk: &FaultyDisk, sent: &Sent) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
     let mut replicas = [CELL, OTHER, JOINED].map(|cell| Replica::of(&storage, cell));
@@ -204,7 +205,7 @@ async fn steps(storage: &Storage, replicas: &mut [Replica; 3], sent: &Sent) -> i
         one.commit(1, index, index).await?;
     }
     one.committed(log_id(1, 3)).await?;
-    // Two groups share a round.
+    // Two groups' appends share one log round (group commit).
     other.vote(2).await?;
     let (first, second) = (batch(1, 4, 4, rows(4)), barrier(2, 0, 0));
     let flushed_one = one.submit(std::slice::from_ref(&first)).await?;

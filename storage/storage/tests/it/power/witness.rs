@@ -1,5 +1,5 @@
-//! Witnesses: each records which writes to one group a script attempted before the power cut and which of them were
-//! acknowledged. It then checks the recovered files against that record.
+//! A `Witness` records which writes to one group a script attempted before the power cut, and which of those writes
+//! were acknowledged. It then checks the recovered files against that record.
 
 use std::collections::BTreeMap;
 

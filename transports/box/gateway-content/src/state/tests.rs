@@ -45,8 +45,8 @@ fn misses_are_bounded_and_wait_behind_named_contents() {
     assert!(state.next_admission(now + 2 * REQUEST_LASTS).is_none() && state.failures.is_empty());
 }
 
-/// In a cache that is full with `contents` contents, references, admits and completes the same number of new contents.
-/// Returns the number of steps (contents ranked, visited or saved) that this takes.
+/// Fills a cache with `contents` contents, and then replaces them all by referencing, admitting and completing as many
+/// new contents. Returns the number of steps (contents ranked, visited or saved) that the replacement takes.
 fn steps_to_replace(contents: usize) -> usize {
     let mut state = CacheState::default();
     let now = Instant::now();

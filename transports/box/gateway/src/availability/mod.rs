@@ -69,8 +69,8 @@ impl Availability {
         Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), ..Self::default() }
     }
 
-    /// The device reports to the twin `to` from now on. This ends the old twin's offline alarm without counting as a
-    /// recovery, and the site shows the new id.
+    /// Declares that the device reports to the twin `to` from now on. This ends the old twin's offline alarm without
+    /// counting as a recovery, and the site shows the new id.
     pub fn renamed(to: &TwinId) -> Self {
         Self {
             declared: DeviceAvailability::new(None, "", &format!("the device now reports as {to}")),
@@ -147,8 +147,8 @@ impl Gateway {
         })
     }
 
-    /// Applies `change` to the tracker; `change` returns whether there is something new to send. If the device is not
-    /// served yet, the gateway starts serving it if `attaches` is set, and otherwise does nothing.
+    /// Applies `change` to the tracker; `change` returns whether there is something new to send. If the gateway does
+    /// not serve the device yet, it starts serving the device if `attaches` is set, and otherwise does nothing.
     fn change_declaration(
         &self,
         twin: &TwinId,

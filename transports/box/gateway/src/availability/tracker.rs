@@ -24,15 +24,15 @@ struct Change {
 
 #[derive(Debug, Default)]
 struct Device {
-    /// The application's latest declaration; `wanted_since` is when its state began.
+    /// The application's latest declaration. `wanted_since` is the time at which the declared state last changed.
     wanted: DeviceAvailability,
     wanted_since: Duration,
     lease_until: Option<Duration>,
     lapse_cause: Option<Box<str>>,
-    /// The changes that the node has not confirmed, oldest first. The last one is the current state, and is kept even
-    /// once confirmed.
+    /// The changes that the node has not confirmed, oldest first. The last change is the current state, and is kept
+    /// even after it is confirmed.
     changes: Vec<Change>,
-    /// The session and the attachment in which the node has confirmed the current change.
+    /// The numbers of the session and the attachment in which the node confirmed the latest change.
     confirmed: Option<(u64, AttachmentNo)>,
     /// The number of times in quick succession that the device has gone offline. `outage_at` is when it last went
     /// offline.
@@ -57,7 +57,8 @@ impl Device {
         self.wanted = wanted;
     }
 
-    /// Expires the lease and records a change if one is due. Returns whether a change was recorded.
+    /// Expires the lease if it has run out, and records a state change if one is due. Returns whether a change was
+    /// recorded.
     fn step(&mut self, last_number: &mut u64, now: Duration) -> bool {
         if self.lease_until.take_if(|until| *until <= now).is_some() {
             let reason = "the driver or program has stopped polling the device";
@@ -72,7 +73,7 @@ impl Device {
             && current.is_some_and(DeviceAvailability::is_offline)
             && now < self.wanted_since + FLAPPING_HOLD;
         // After a power cut, the twin may still record a device outage that the gateway has forgotten. Send nothing
-        // before the first poll, because an empty declaration would end that outage.
+        // before the device's first poll, because an empty declaration would end that outage.
         let awaits_first_poll = current.is_none() && self.lease_until.is_some() && self.wanted.is_empty();
         if is_held || awaits_first_poll || current == Some(&self.wanted) {
             return false;

@@ -127,7 +127,8 @@ impl GatewayCore {
             return Err(AppendError::TooLarge { size_bytes, cap_bytes });
         }
 
-        // Check this before anything reads the file, because the writer may be blocked on a full disk.
+        // Check disk space and the flash budget before anything reads the outbox file, because the writer may be
+        // blocked on a full disk.
         self.admit_write(drafts, size_bytes, now)?;
         let cap_bytes = self.cap_for(drafts, size_bytes, cap_bytes);
 
@@ -205,8 +206,8 @@ impl GatewayCore {
         self.rewrite(true);
     }
 
-    /// Compacts a few rows by rewriting them without their settled messages. With `eager`, also rewrites rows in which
-    /// this frees little space.
+    /// Compacts a few rows by rewriting them without the messages that have left the outbox. With `eager`, also
+    /// rewrites rows in which this frees little space.
     fn rewrite(&mut self, eager: bool) {
         self.chunks.seal(&mut self.writes);
         for chunk in self.chunks.compactable(eager, REWRITES_MAX) {

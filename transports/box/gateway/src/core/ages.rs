@@ -1,8 +1,8 @@
 //! The timestamps of the messages in the outbox, and the ages that are sent with the messages.
 //!
-//! Each message stores the machine's uptime. The message's `Stay` identifies the gateway's run, and each run belongs to
-//! one boot of the machine. Within the current boot, an age is a difference of uptimes, so it does not depend on the
-//! wall clock. [`super::boots`] maps earlier boots to cluster time.
+//! Each message stores the machine's uptime. The message's `Stay` identifies the gateway *run* (one opening of the
+//! outbox), and each run belongs to one boot of the machine. Within the current boot, an age is a difference of
+//! uptimes, so it does not depend on the wall clock. [`super::boots`] maps earlier boots to cluster time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::limits::{
 use crate::outbox::format::{MachineBoot, MachineBootsRow, Measurement, MeasurementDetail, encode_record};
 use crate::outbox::lane::PendingMessage;
 
-/// The clock data from which message ages are computed, and the few messages' measurement details that are not the
-/// default.
+/// The clock data from which message ages are computed. Also stores measurement details for the few messages whose
+/// details differ from the default.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAges {
     /// The machine's boots, oldest first. After [`Self::start`], the last is the current boot.
@@ -38,7 +38,7 @@ pub(crate) struct MessageAges {
     is_offset_unsaved: bool,
     /// The measurement details that differ from the default, by message key.
     details: HashMap<u64, MeasurementDetail, RandomState>,
-    /// The earliest run in which a loaded message was timestamped.
+    /// The earliest gateway run in which a message loaded from the outbox was timestamped.
     earliest_run: Option<Boot>,
     ignored_times: u64,
     /// Whether the node of the latest session supports late readings.
@@ -82,8 +82,8 @@ impl MessageAges {
         }
         let earliest_run = self.earliest_run.into_iter().chain(letters_from).min().unwrap_or(run);
         let needed = self.boot_of(earliest_run).unwrap_or(0);
-        // Also keep the latest boot in which the gateway connected: its cluster time is a lower bound for the start of
-        // later boots.
+        // Also keep the latest machine boot in which the gateway connected: that boot's cluster time is a lower bound
+        // for the start of later boots.
         let kept = self.boots[..=needed].iter().rposition(|boot| boot.cluster_start.is_some()).unwrap_or(needed);
         self.boots.drain(..kept.max(self.boots.len().saturating_sub(MACHINE_BOOTS_MAX)));
         self.read_clock(clock, now);
@@ -97,7 +97,8 @@ impl MessageAges {
             && let Some(uptime) = clock.uptime()
             && millis(uptime).abs_diff(millis(now) + self.lead_ms) > CLOCK_TOLERANCE_MS
         {
-            // The monotonic time is read last, so a delay of this thread is not taken for a suspension.
+            // Read the monotonic time after the uptime, so that a scheduling delay of this thread is not mistaken for a
+            // suspend of the machine.
             self.lead_ms = self.lead_ms.max(millis(uptime) - millis(clock.monotonic()));
         }
 
@@ -136,7 +137,7 @@ impl MessageAges {
     }
 
     /// Returns whether the offset to the cluster's clock is unsaved. An unsaved offset triggers a commit, whereas other
-    /// changes to the boots wait for a commit that happens anyway.
+    /// changes to `boots` are only written with the next commit.
     pub(crate) fn is_offset_unsaved(&self) -> bool {
         self.is_offset_unsaved
     }
@@ -227,8 +228,9 @@ impl MessageAges {
         self.ms_since(start.at_ms.saturating_add_unsigned(uptime_ms), now)
     }
 
-    /// Returns the start of the boot in which the message was appended, and the uptime at that moment. A message that
-    /// predates all known boots, as in an outbox of format 3, gets the start of the first known run.
+    /// Returns the start of the boot in which the message was appended, and the uptime when it was appended. A message
+    /// that predates all known boots, as in an outbox of format 3, is dated to the start of the first known gateway
+    /// run.
     fn taken_at(&self, message: &PendingMessage) -> (BootStart, u64) {
         match self.boot_of(self.measurement(message).detail.run.unwrap_or(message.stay.boot)) {
             Some(index) => (self.starts[index], message.uptime_ms),

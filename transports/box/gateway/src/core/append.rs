@@ -39,7 +39,7 @@ pub(crate) struct MessageDraft {
     pub(crate) class: Class,
     /// End offset of the body in `MessageDrafts::bodies`.
     pub(crate) end: usize,
-    /// The number of dictionary paths needed to decode the body.
+    /// The minimum length that the path dictionary must have to decode the body.
     pub(crate) paths: DictionaryLengthNeeded,
     pub(crate) source: Option<(Arc<str>, u64)>,
     /// The message's origin and the measurement time supplied by the application. The uptime is set on append, except
@@ -99,7 +99,7 @@ impl MessageDrafts {
         self.items.iter().all(|draft| draft.class == Class::Alarm)
     }
 
-    /// Bytes that the drafts will count against the outbox's size limit; errs on the high side.
+    /// An upper estimate of the bytes that the drafts will count against the outbox's size limit.
     pub(crate) fn weight(&self) -> u64 {
         let headers = self.items.iter().map(|draft| draft.twin.as_str().len() as u64 + 48 + MESSAGE_OVERHEAD_BYTES);
         self.bodies.len() as u64 + headers.sum::<u64>()

@@ -22,8 +22,8 @@ use crate::stay::AttachState;
 pub enum TwinLink {
     /// The gateway does not serve the device.
     NotServed,
-    /// The device will be attached once there is a session and the messages from this gateway's earlier periods of
-    /// serving it are sent.
+    /// The device is waiting to be attached. That needs a session, and the messages from this gateway's earlier periods
+    /// of serving the device must be sent first.
     Pending,
     /// The device is attached in this session, with this attachment number.
     Attached(AttachmentNo),
@@ -35,7 +35,8 @@ pub enum TwinLink {
         last: AttachmentNo,
     },
     /// The twin does not exist, and the site's enrolment does not allow creating it. The gateway retries every few
-    /// seconds, and the device's messages wait, within the [budget of refused devices](crate::Gateway::refusal).
+    /// seconds, and the device's messages wait in the outbox, within the [budget of refused
+    /// devices](crate::Gateway::refusal).
     NotRegistered,
 }
 
@@ -179,9 +180,9 @@ impl GatewayCore {
 
     /// Queues the device's row for writing, if it has changed.
     ///
-    /// After a crash, the file must contain either a message of the attached `Stay` or the attachment number. So this
-    /// row is committed before the removal of any message acked under the attachment. Until the row is durable, the
-    /// device's messages are written even if they were already acked.
+    /// After a crash, the outbox file must contain either a message of the attached `Stay` or the attachment number. So
+    /// this row is committed before any message that was acked during the attachment is removed. Until the row is
+    /// durable, the device's messages are written even if they were already acked.
     fn remember(&mut self, index: TwinIndex, before: &crate::outbox::format::TwinRow) {
         let twin = &mut self.twins[index as usize];
         let row = twin.row();
@@ -214,7 +215,7 @@ impl GatewayCore {
                 AttachState::Attached(_) => attached += 1,
                 AttachState::Conflict { .. } => conflicts += 1,
                 AttachState::Waiting { unregistered: true, .. } => unregistered += 1,
-                // A device that only sends events is never attached.
+                // A device that only sends events is never attached, so only a refusal shows that it is unregistered.
                 _ if matches!(twin.registration.refusal(), Some(Refusal::NotFound { .. })) => unregistered += 1,
                 _ => {}
             }

@@ -13,7 +13,7 @@ use crate::limits::CALL_RESULTS_MAX;
 pub(crate) enum CallStep {
     /// Run the call's handler.
     Run(Call),
-    /// Do nothing: the call has been answered, or is a duplicate or stale.
+    /// Do nothing: the call is a duplicate, comes from a former leader, or has already been answered with `NotHere`.
     Done,
 }
 

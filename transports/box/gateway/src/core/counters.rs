@@ -24,7 +24,7 @@ pub struct Counters {
     pub batches: u64,
     /// Sessions opened.
     pub sessions: u64,
-    /// Frames ignored because they came from an older leader than one already seen.
+    /// Frames that were ignored because they came from a former leader, after a newer leader had been seen.
     pub stale_owner_frames: u64,
     /// Method calls answered.
     pub calls: u64,

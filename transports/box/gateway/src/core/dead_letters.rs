@@ -3,9 +3,8 @@
 //! A replayed dead letter becomes a new message: it gets the next sequence number of the device's current `Stay`, and
 //! keeps its time and origin.
 //!
-//! **At most once**: the dead letter is removed in the same commit as the new message is written, and the message is
-//! not sent before that commit is durable. So after a crash the outbox has either the dead letter or the message, never
-//! both.
+//! **At most once**: one commit removes the dead letter and writes the new message, and the message is not sent before
+//! that commit is durable. So after a crash the outbox has either the dead letter or the message, never both.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ const ROLLED_BACK_BEGINS: &str = "the outbox was rolled back or copied";
 pub enum Outlook {
     /// A replay may succeed, because the cause of the refusal may be gone.
     Open,
-    /// A replay may succeed, but would overwrite newer values that the device has, or may have, reported since.
+    /// A replay may succeed, but could overwrite newer values that the device has reported since.
     /// [`crate::Gateway::replay_dead_letters`] skips the dead letter, but it can be replayed by its id.
     Outdated,
     /// A replay is pointless for the given reason: the message would be refused again, or there is nothing to send. A
@@ -103,7 +102,7 @@ pub enum NotReplayed {
     Append(#[from] AppendError),
 }
 
-/// Returns a reason if the dead letter has no content to send.
+/// If the dead letter has no content to send, returns the reason.
 fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
     match &letter.body {
         None => Some("the message content is unreadable"),

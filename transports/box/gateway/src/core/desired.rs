@@ -29,8 +29,8 @@ pub struct DesiredChange {
     pub desired: Value,
 }
 
-/// The gateway's copy of a device's `desired`. It starts empty unless the application has stored one, so the node sends
-/// a snapshot first.
+/// The gateway's copy of a device's `desired`. Unless the application restores a stored copy, it starts empty, and the
+/// node sends a snapshot first.
 #[derive(Debug, Default)]
 pub(crate) struct DesiredCopy {
     version: Version,

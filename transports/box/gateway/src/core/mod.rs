@@ -129,7 +129,7 @@ pub(crate) struct GatewayCore {
     pub(crate) writes: WriteQueue,
     pub(crate) space: Arc<OutboxDiskSpace>,
     pub(crate) flash: FlashWriteBudget,
-    /// Whether the last admission found the disk full or the flash budget exhausted; see [`unwritten`].
+    /// Whether the last admission check found the disk full or the flash budget exhausted; see [`unwritten`].
     unwritten: bool,
     pub(crate) wakes: PendingWakeups,
     pub(crate) counters: Counters,
@@ -183,7 +183,7 @@ pub(crate) struct GatewayCore {
     pub(crate) ages: MessageAges,
     /// The monitored devices, whose reports are merged only as a last resort.
     monitored: HashMap<TwinId, ReadingsGap, RandomState>,
-    /// The number of waiting devices at the time of the last log message about them.
+    /// The number of devices with delayed messages, as of the last log message about such delays.
     waits_logged: usize,
     /// Health data about the machine, supplied by the application.
     pub(crate) health: GatewayHealth,
@@ -284,9 +284,9 @@ impl GatewayCore {
         core
     }
 
-    /// Loads a chunk (a row of messages) from the file. Skips messages that the chunk's note or their device's row
-    /// records as settled. If a loaded message covers the sequence numbers of earlier messages, those were merged into
-    /// it, and are dropped.
+    /// Loads a chunk (a row of messages) from the file. Skips messages that are recorded as settled in the chunk's note
+    /// or in their device's row. If a loaded message covers the sequence numbers of earlier messages, drops the earlier
+    /// messages, since they were merged into it.
     fn load(&mut self, opened: OpenedChunk) {
         let OpenedChunk { key: chunk_key, row_bytes, note, messages } = opened;
         let chunk = self.chunks.load(chunk_key, row_bytes, note.clone());
@@ -392,7 +392,7 @@ impl GatewayCore {
         self.wakes.room = true;
     }
 
-    /// Returns whether there are pending writes without a deadline.
+    /// Returns whether any lazy writes (writes without a deadline) are pending.
     pub(crate) fn has_lazy_writes(&self) -> bool {
         self.writes.has_lazy() || self.chunks.is_stale() || self.ages.is_offset_unsaved()
     }
@@ -401,8 +401,7 @@ impl GatewayCore {
     /// which record which of a chunk's messages are settled.
     pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> OutboxWriteBatch {
         let upto = self.writes.upto(extent);
-        // The open row keeps growing while it is queued, so seal it (stop appending to it) only if this commit includes
-        // it.
+        // A queued row still accepts messages while it is open, so seal the row only if this commit includes it.
         if self.chunks.open_write().is_some_and(|write| write <= upto) {
             self.chunks.seal(&mut self.writes);
         }

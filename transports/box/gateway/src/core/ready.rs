@@ -24,7 +24,7 @@ enum SendReadiness {
 }
 
 impl GatewayCore {
-    /// Re-evaluates a device, and queues it for sending, attaching or detaching, or to wait for a commit or a timer.
+    /// Re-evaluates a device: queues it for sending, attaching or detaching, or makes it wait for a commit or a timer.
     pub(crate) fn refresh(&mut self, index: TwinIndex, now: Duration) {
         if self.session.is_none() {
             return;
@@ -53,15 +53,15 @@ impl GatewayCore {
         }
     }
 
-    /// Returns a message's sort key in the ready queue: oldest first, except that messages which an alarm is waiting
-    /// for go before all others.
+    /// Returns a message's sort key in the ready queue. Messages that block an alarm sort first, and all others oldest
+    /// first.
     pub(crate) fn rank(&self, index: TwinIndex, class: Class, key: u64) -> u64 {
         let blocks_alarm = class != Class::Alarm && self.twins[index as usize].is_urgent();
         if blocks_alarm { 0 } else { key }
     }
 
-    /// Moves the attach and the messages that a new alarm is waiting for to the front of their queues. The device's old
-    /// queue entries remain, which is harmless.
+    /// Moves the attach and the messages that block the device's new alarm to the front of their queues. The device's
+    /// old queue entries remain, which is harmless.
     pub(crate) fn expedite(&mut self, index: TwinIndex) {
         let twin = &self.twins[index as usize];
         if !twin.is_urgent() {

@@ -114,8 +114,8 @@ impl GatewayCore {
 
     fn event_refused(&mut self, message: InFlightMessage, refusal: Refusal, now: Duration) {
         match refusal {
-            // Retry later, since the device may be registered at any time. The budget for refused devices bounds its
-            // backlog.
+            // Retry later, since the device may be registered at any time. Meanwhile, the outbox budget for refused
+            // devices bounds the device's backlog.
             Refusal::NotFound { .. } => {
                 let twin = self.twin_mut(message.twin);
                 twin.waits_for(&refusal, now);
@@ -261,8 +261,8 @@ impl GatewayCore {
         let boot = self.boot;
         let gone = self.twin_mut(index).lanes[lane_of(class)].drain_where(|pending| meant(boot, pending));
 
-        // If there are more messages than the dead letter store holds, the oldest would be evicted immediately. Just
-        // count the excess messages, which avoids reading and writing them.
+        // If there are more messages than the dead letter store holds, the oldest would be evicted immediately. Count
+        // the excess messages as dropped, without reading or writing them.
         let mut bytes = 0;
         let fits = |pending: &&PendingMessage| {
             let has_room = bytes <= DEAD_LETTERS_BYTES_MAX;

@@ -100,7 +100,7 @@ impl GatewayCore {
             return None;
         }
         if !self.credit[lane].may_send() {
-            // Unsent messages are safe in the outbox, and the node announces new credit.
+            // Wait until the node grants more credit. Unsent messages are safe in the outbox.
             if !self.ready[lane].is_empty() {
                 self.counters.credit_waits += 1;
                 self.uncredited_since[lane].get_or_insert(now);
@@ -109,8 +109,8 @@ impl GatewayCore {
         }
         let mut left = self.credit[lane].left().unwrap_or(u64::MAX);
         if left >= CREDIT_WINDOW_BYTES_MIN {
-            // Only a grant of a normal window ends the credit shortage. A smaller grant just probes whether the node
-            // has capacity again.
+            // The credit shortage ends only when the node grants a normal-sized window. A smaller grant just probes
+            // whether the node has capacity again.
             self.uncredited_since[lane] = None;
         }
         let batch = self.next_batch[lane];
@@ -195,8 +195,8 @@ impl GatewayCore {
         class != Class::Alarm && self.session.is_some_and(|session| session.is_carried)
     }
 
-    /// Number of batches that may be in flight regardless of size. Each further batch needs at least
-    /// `WORTHWHILE_MESSAGES` messages.
+    /// Returns how many batches of any size may be in flight. Each further batch needs at least `WORTHWHILE_MESSAGES`
+    /// messages.
     fn eager_batches(&self) -> usize {
         match self.acks {
             None => EAGER_BATCHES,
@@ -296,14 +296,14 @@ impl GatewayCore {
         self.credit[lane_of(class)].send(cost);
     }
 
-    /// Handles a credit grant, which gives the cumulative total for the stream.
+    /// Handles a credit grant. `total` is the cumulative credit granted for the class's stream.
     pub(crate) fn credited(&mut self, class: Class, total: u64) {
         if self.credit[lane_of(class)].raise(total) {
             self.wakes.of(class);
         }
     }
 
-    /// The remaining credit of a class; `None` if the session uses no credit, so that everything is sent at once.
+    /// The remaining credit of a class; `None` if there is no session, or the session has no flow control.
     pub(crate) fn credit_left(&self, class: Class) -> Option<u64> {
         self.session.and_then(|_| self.credit[lane_of(class)].left())
     }
@@ -313,8 +313,8 @@ impl GatewayCore {
         self.round_trip = self.round_trip.min(round_trip);
     }
 
-    /// Records an ack time in a moving average with a weight of 1/4. Samples are capped at about twice the average,
-    /// because a node that writes a checkpoint acks a few batches late.
+    /// Adds an ack latency sample to the moving average, with a weight of 1/4. Samples are capped at about twice the
+    /// average, because a node delays a few acks while it writes a checkpoint.
     fn record_ack_time(&mut self, took: Duration) {
         self.acks = Some(match self.acks {
             Some(AckLatency { usual, quickest }) => AckLatency {
@@ -338,10 +338,10 @@ impl GatewayCore {
         self.raise_fence(message.twin, gone.stay);
     }
 
-    /// Handles the removal of a message that belongs to the `Stay` given by `gone`. If it was the last message of an
-    /// older `Stay` or boot, marks that `Stay` or boot as settled in the device's row, and holds back newer messages
-    /// until the row is durable (see [`crate::core::twin::DeviceState::fence`]). The mark is needed because the old
-    /// messages' rows may remain in the file while they hold other devices' messages.
+    /// Handles the removal of a message of the `Stay` `gone`. If it was the last message of an older `Stay` or boot,
+    /// marks that `Stay` or boot as settled in the device's row, and holds back newer messages until the row is durable
+    /// (see [`crate::core::twin::DeviceState::fence`]). The mark is needed because the old messages stay in the file as
+    /// long as their rows hold other devices' messages.
     pub(crate) fn raise_fence(&mut self, index: TwinIndex, gone: Stay) {
         let boot = self.boot;
         let twin = self.twin_mut(index);
@@ -406,7 +406,7 @@ impl GatewayCore {
     /// Handles the end of a session. The next session resends everything from the first unacknowledged message.
     pub(crate) fn disconnected(&mut self) {
         self.session = None;
-        // Rows that were waiting for an ack must be written now.
+        // Rows whose write was delayed in the hope of an ack must be written now.
         self.writes.urge();
         self.wakes.writer = true;
 

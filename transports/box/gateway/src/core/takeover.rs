@@ -1,11 +1,11 @@
 //! Discards queued reports that turn out to be outdated when a device is taken over.
 //!
-//! While a gateway waits to attach a device, the other gateway may deliver newer readings. The attach response gives
+//! While a gateway waits to attach a device, the previous gateway may deliver newer readings. The attach response gives
 //! the age of the twin's latest reading. Ages are compared instead of times, since a gateway's wall clock may be wrong.
 //!
-//! Discarding all queued reports instead would lose those that only the new gateway received. The age comes from the
-//! node's wall clock. That clock thus decides which reports are discarded, but neither the order of reports nor which
-//! gateway serves the device.
+//! Discarding all queued reports instead would lose the reports that only the new gateway received. The age comes from
+//! the node's wall clock, so that clock affects which reports are discarded. It affects neither the order of reports
+//! nor which gateway serves the device.
 
 use twin_core::numbers::Seq;
 use twin_core::refusal::Refusal;
@@ -22,8 +22,8 @@ impl GatewayCore {
         for (place, age_ms) in reading_ages {
             let Some(asked) = self.attaches.get(&request) else { return };
             let Some((index, stay)) = asked.stays.get(*place as usize).copied() else { continue };
-            // The node measured the age after the request was sent, so the twin's reading is no older than `read_ms`.
-            // The extra millisecond allows for the rounding of both clocks.
+            // The node measured the age after the request was sent, so the twin's reading was taken at or after
+            // `read_ms`. The extra millisecond allows for the rounding of both clocks.
             let read_ms = (asked.since.as_millis() as u64).saturating_sub(age_ms.saturating_add(1));
 
             let twin = &self.twins[index as usize];

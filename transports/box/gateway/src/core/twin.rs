@@ -25,8 +25,8 @@ use crate::stay::DeviceStays;
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
-    /// The number of forgotten devices that previously used this index. Lets a receipt detect that its device's index
-    /// was reused.
+    /// The number of times that this slot of the device table was reused. Lets a receipt detect that the slot now holds
+    /// another device.
     pub(crate) generation: u32,
     pub(crate) registration: Registration,
     pub(crate) stays: DeviceStays,
@@ -129,9 +129,9 @@ impl DeviceState {
         }
     }
 
-    /// Records a refusal code, and returns true if the code is new for this device and should be logged. Each further
-    /// report may open a `Stay` that is refused with the same code, which would flood the log. There are few codes, so
-    /// the list stays short.
+    /// Records a refusal code, and returns true if the code is new for this device and should be logged. Logging every
+    /// refusal would flood the log, since each further report may open a `Stay` that is refused again. There are few
+    /// codes, so the list stays short.
     pub(crate) fn should_log_refusal(&mut self, code: &'static str) -> bool {
         let first = !self.logged_refusals.contains(&code);
         if first {
@@ -149,7 +149,8 @@ impl DeviceState {
         }
     }
 
-    /// Returns whether the device's row marks this stay as settled. A chunk may still contain the stay's messages.
+    /// Returns whether the device's row marks this `Stay` as settled. A chunk may still contain messages of a settled
+    /// `Stay`.
     pub(crate) fn is_settled(&self, class: Class, stay: Stay) -> bool {
         match class {
             Class::State | Class::Alarm => stay <= self.done,
@@ -166,8 +167,8 @@ impl DeviceState {
         changed
     }
 
-    /// Returns the boot of the oldest queued message. No message of a later boot is sent until all messages of that
-    /// boot are settled.
+    /// Returns the boot of the oldest queued message. All messages of that boot must be settled before any message of a
+    /// later boot is sent.
     pub(crate) fn oldest_boot(&self) -> Option<Boot> {
         self.lanes.iter().filter_map(|lane| lane.front().map(|pending| pending.stay.boot)).min()
     }

@@ -1,11 +1,11 @@
-//! Limits the outbox space and table entries of devices that the node has refused, because they are not registered or
-//! belong to another site.
+//! Limits the outbox space and device table entries of devices that the node has refused, because they are not
+//! registered or belong to another site.
 //!
 //! **Invariant:** refused devices use at most their share of the outbox, and are evicted from a full device table in
 //! favour of new devices.
 //!
-//! **Invariant:** a device counts as refused only while the gateway keeps retrying it, so that its registration is
-//! noticed.
+//! **Invariant:** a device counts as refused only while the gateway keeps retrying it, so that the gateway notices when
+//! the device gets registered.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ pub(crate) enum Interest {
     /// The application has only sent messages or declarations for the device.
     #[default]
     Implied,
-    /// The application has attached the device explicitly. The device may never send a message, so if the gateway
-    /// forgot it, nothing would add it again.
+    /// The application has attached the device explicitly. Such a device may never send a message, so once evicted from
+    /// the device table, it would never be added again.
     Attached,
     /// The application has detached the device. `next_key` was the next message key at that time.
     Released { next_key: u64 },
@@ -130,7 +130,7 @@ impl GatewayCore {
         self.take_refusal(index);
     }
 
-    /// Notes the node's refusal of a device as a whole.
+    /// Handles a refusal that concerns the device itself, rather than one of its messages.
     pub(super) fn device_refused(&mut self, index: TwinIndex, refusal: &Refusal, now: Duration) {
         match refusal {
             Refusal::NotFound { .. } | Refusal::OtherSite { .. } => self.apply_budget(index, refusal.clone(), now),
@@ -177,9 +177,9 @@ impl GatewayCore {
         }
     }
 
-    /// Returns the outbox size limit for these drafts. While offline, a mistyped id looks like a new device. So the
-    /// limit is lower for devices that have a backlog and that the node has never accepted, which leaves a share of the
-    /// outbox to other devices.
+    /// Returns the outbox size limit for these drafts. The limit is lower for devices that have a backlog and that the
+    /// node has never accepted, because an offline gateway cannot tell a mistyped id from a new device. This reserves a
+    /// share of the outbox for other devices.
     pub(super) fn cap_for(&self, drafts: &MessageDrafts, size_bytes: u64, cap_bytes: u64) -> u64 {
         let reduced = cap_bytes - self.refused_bytes_max();
         let is_suspect = |draft: &MessageDraft| {
@@ -192,8 +192,8 @@ impl GatewayCore {
         if is_reduced { reduced } else { cap_bytes }
     }
 
-    /// Returns whether the device table has capacity for `devices` new devices, after evicting refused or unused
-    /// devices if necessary. The devices of `drafts` are not evicted.
+    /// Makes room in the device table for `devices` new devices, evicting refused or unused devices if necessary, but
+    /// not the devices of `drafts`. Returns whether there is enough room.
     pub(super) fn make_room(&mut self, devices: usize, drafts: &[MessageDraft]) -> bool {
         for index in 0..self.twins.len() as TwinIndex {
             if self.by_id.len() + devices <= TWINS_MAX {
@@ -253,7 +253,7 @@ impl GatewayCore {
         self.refresh(index, now);
     }
 
-    /// Clears a device's refusal, and subtracts the device from the totals.
+    /// Clears and returns a device's refusal, and subtracts the device from the count and backlog of refused devices.
     fn take_refusal(&mut self, index: TwinIndex) -> Option<Refusal> {
         let refused = self.twin_mut(index).registration.refused.take()?;
         self.refused.count -= 1;

@@ -1,11 +1,11 @@
-//! Admission while the disk is full or the flash budget is exhausted: accepts only messages whose ack will make the
-//! write unnecessary.
+//! Admission control while the disk is full or the flash budget is exhausted: accepts only messages whose ack will make
+//! the disk write unnecessary.
 //!
 //! When `report` returns, the message is durable *in the outbox or on the node*. So a message is still accepted if its
 //! ack alone meets that guarantee: it can be sent immediately, and all state that the ack depends on is durable (see
-//! [`crate::outbox::queue`]). The message stays in memory until the ack. If the connection is lost, its caller keeps
-//! waiting for a reconnect or a write, and has no guarantee yet. All other messages are refused before they get a
-//! sequence number, with a retry delay.
+//! [`crate::outbox::queue`]). The message stays in memory until the ack. If the connection is lost, the `report` call
+//! keeps waiting until the message is acked in a later session or written. All other messages are refused with a retry
+//! delay, before they get a sequence number.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::outbox::format::Class;
 use crate::stay::AttachState;
 
 impl GatewayCore {
-    /// Refuses drafts that need a write if the disk is full or the flash budget is exhausted.
+    /// If the disk is full or the flash budget is exhausted, refuses drafts that need a disk write.
     pub(crate) fn admit_write(
         &mut self,
         drafts: &MessageDrafts,
@@ -33,8 +33,8 @@ impl GatewayCore {
         let allowed = self.flash.allows(reserve);
         let unwritten = full || !allowed;
         if unwritten && !self.unwritten {
-            // Start a new row: earlier messages may need a write, and a row is skipped only if all of its messages are
-            // acked.
+            // Start a new row, since earlier messages may need a write, and a row's write is skipped only if all of its
+            // messages are acked.
             self.chunks.seal(&mut self.writes);
         }
         self.unwritten = unwritten;

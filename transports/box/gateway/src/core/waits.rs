@@ -14,7 +14,7 @@ use crate::outbox::format::Class;
 use crate::outbox::lane::SendQueue;
 use crate::status::WaitingDevice;
 
-/// A wait caused by a temporary refusal of the device or its messages.
+/// The time since which a device has been waiting, and the temporary refusal that causes the wait.
 #[derive(Clone, Debug)]
 pub(crate) struct DeviceWait {
     since: Duration,
@@ -123,13 +123,13 @@ impl GatewayCore {
         for RoamedTwin { twin, last, gateway } in items {
             let Some(index) = self.by_id.get(&twin).copied() else { continue };
             let twin = self.twin_mut(index);
-            // Stop deferring the device's attach: while it is deferred, no attach response can tell this gateway that
-            // it has lost the device.
+            // Stop deferring the device's attach, since without an attach response this gateway would not learn that it
+            // has lost the device.
             twin.attach_deferred = false;
             if let Some(stay) = twin.stays.roamed(last) {
                 tracing::debug!(twin = %twin.id, %gateway, "another gateway took over the device");
-                // The stay's queued messages are still sent: the node may have accepted some of them already, and
-                // refuses the rest.
+                // The queued messages of this `Stay` are still sent: the node may have accepted some of them already,
+                // and refuses the rest.
                 let holds = twin.front_stay(Class::State) == Some(stay);
                 twin.stays.lost(stay, !holds, now);
                 twin.waits_for(&Refusal::Conflict { last }, now);
@@ -196,7 +196,7 @@ impl GatewayCore {
         let devices = waits.len();
         let count = |is: fn(&Refusal) -> bool| waits.iter().filter(|waiting| waiting.why.is(is)).count();
         let elsewhere = count(|why| matches!(why, Refusal::Conflict { .. }));
-        // A device of another site is not registered in this gateway's site.
+        // Devices that belong to another site count as unregistered too.
         let unregistered = count(|why| matches!(why, Refusal::NotFound { .. } | Refusal::OtherSite { .. }));
         match waits.first() {
             Some(LongWaitingDevice { index, why, .. })

@@ -1,5 +1,5 @@
-//! Messages from devices: reports, events, alarms, and acknowledgements of `desired`. Each is durable when its call
-//! returns.
+//! Sends the devices' messages: reports, events, alarms, and acknowledgements of `desired`. A message is durable once
+//! the method that sends it returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,8 @@ impl Gateway {
     }
 
     /// Reports a patch, and stores its position in `source` in the same commit. Positions must increase. The report is
-    /// sent only once it is durable, so if the source resumes from [`Gateway::position`] after a crash, each row takes
-    /// effect once.
+    /// sent only once it is durable, so if the application resumes reading the source from [`Gateway::position`] after
+    /// a crash, each report takes effect once.
     pub async fn report_at(
         &self,
         twin: &TwinId,
@@ -88,8 +88,9 @@ impl Gateway {
         self.shared.core.lock().ages.ignored_times()
     }
 
-    /// Returns the current time by the cluster's clock, with which the gateway dates its messages. Once a node has sent
-    /// its time, this follows the machine's uptime, so a jump of the wall clock does not affect it.
+    /// Returns the current time by the cluster's clock, which the gateway uses to timestamp its messages. Once a node
+    /// has sent its time, the result advances with the machine's uptime, so a jump of the wall clock does not affect
+    /// it.
     pub fn time(&self) -> twin_core::numbers::WallTime {
         self.shared.core.lock().ages.time(self.shared.clock.monotonic())
     }
@@ -135,10 +136,10 @@ impl Gateway {
 
     /// Raises an alarm for a device.
     ///
-    /// An alarm is as durable as a report, but is numbered and sent separately, so it overtakes a backlog of reports
-    /// or events. It may wait for its device's attach, and for that device's messages from an earlier boot or stay,
-    /// which then get priority. A share of every budget is reserved for alarms, so a full outbox or an overloaded node
-    /// still accepts them.
+    /// An alarm is as durable as a report, but is numbered and sent separately, so it overtakes a backlog of reports or
+    /// events. It may have to wait for its device's attach, and for that device's messages from an earlier boot or
+    /// stay. That attach and those messages then get priority. A share of every budget is reserved for alarms, so a
+    /// full outbox or an overloaded node still accepts them.
     ///
     /// An alarm is not part of the twin's document: observers receive it, and the twin keeps the latest alarms. Its
     /// timestamp comes from this gateway's clock. The payload is limited to
@@ -251,8 +252,8 @@ impl Gateway {
 
             match taken.await {
                 Ok(appended) => break appended,
-                // The flash budget refills with time, which wakes no task, so use a timer. Also retry on `room_wake`,
-                // since an ack may make the write unnecessary.
+                // No task is woken when the flash budget refills, so use a timer. Also retry on `room_wake`, since an
+                // ack may make the write unnecessary.
                 Err(ReportError::Append(AppendError::FlashBudget { retry_after_ms, .. })) if wait_at_cap => {
                     let until =
                         tokio::time::Instant::now() + Duration::from_millis(retry_after_ms).min(RETRY_AFTER_MAX);

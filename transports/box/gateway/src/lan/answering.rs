@@ -42,8 +42,8 @@ impl Neighbourhood {
         lately.map(|(asker, _)| asker.clone()).collect()
     }
 
-    /// Builds the response to a neighbour's request, and returns the path over which its session could be relayed, if
-    /// any.
+    /// Builds the response to a neighbour's request. Also returns the path, if any, over which the neighbour's session
+    /// could be relayed.
     pub(super) fn answer(
         &self,
         shared: &GatewayShared,

@@ -1,11 +1,11 @@
 //! Aligns the heartbeats of a site's gateways, so that they share packets.
 //!
 //! The proxy tells the relayed gateways when its next heartbeat is due. They send their heartbeats just before that
-//! time, and the proxy buffers them until it sends its own. So an idle site sends one packet per interval instead of
-//! ten.
+//! time, and the proxy buffers those heartbeats until it sends its own. So an idle site of ten gateways sends one
+//! packet per interval instead of ten.
 //!
-//! **Invariant:** a report or an alarm is buffered for at most `HEARTBEATS_GATHER`. The proxy buffers only the first
-//! small read from each gateway within that interval before its own heartbeat, and any further data flushes the buffer.
+//! **Invariant:** a report or an alarm is buffered for at most `HEARTBEATS_GATHER`. During that period before its own
+//! heartbeat, the proxy buffers only the first small read from each gateway. Any further data flushes the buffer.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl Neighbourhood {
         let mut bytes = vec![0; CARRIED_READ_BYTES];
         let mut waited_until = None;
         loop {
-            // Yield now and then: the same task relays the other neighbours.
+            // Yield periodically, because the same task also relays the other neighbours.
             consume_budget().await;
             let mut length = match neighbour.try_read(&mut bytes) {
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {

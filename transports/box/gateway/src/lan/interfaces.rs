@@ -137,8 +137,8 @@ fn is_lan_interface(name: &str, sysfs: &Path) -> bool {
         fs::read_to_string(sysfs.join(file)).ok().map(|text| text.lines().any(|found| found == line))
     };
 
-    // Docker names a network's bridge `br-` plus the network's id. The prefix alone does not identify it, since
-    // `br-lan` is OpenWrt's LAN.
+    // Docker names a network's bridge `br-` plus the network's id. The prefix alone does not identify a Docker bridge,
+    // since OpenWrt calls its LAN `br-lan`.
     let is_docker_bridge =
         name.strip_prefix("br-").is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let driver = fs::read_link(sysfs.join("device/driver")).unwrap_or_default();

@@ -20,7 +20,7 @@ use crate::limits::{NEIGHBOURS_KEPT_AGAIN_MAX, NEIGHBOURS_KEPT_AGAIN_MIN};
 use crate::shared::GatewayShared;
 
 /// Runs the LAN background task until the gateway stops. Known neighbours are saved in `state_dir`, together with the
-/// site that `credentials` name.
+/// site from `credentials`.
 pub(crate) async fn keep(
     shared: Arc<GatewayShared>,
     lan: Arc<Neighbourhood>,

@@ -1,6 +1,6 @@
-//! The LAN's gateways and the last proxy, as learned in earlier runs and from other gateways. They are stored in
-//! `neighbours.json` beside the outbox, so that a gateway that starts without its own route to the node knows which
-//! neighbours to try. The file is valid only for the site that it names: a gateway that has moved to another site
+//! The known gateways on the LAN and the last proxy, as learned in earlier runs and from other gateways. They are
+//! stored in `neighbours.json` beside the outbox, so that a gateway that starts without its own route to the node knows
+//! which neighbours to try. The file is valid only for the site that it names: a gateway that has moved to another site
 //! starts with an empty list.
 //!
 //! Like the [known nodes](crate::session), the file is only a hint: the gateway works without it.
@@ -278,7 +278,7 @@ mod tests {
         assert!(
             kept.neighbours.contains(&neighbour("g1")) && kept.neighbours.iter().all(|kept| is_node(&kept.address))
         );
-        // A restore can lower the epoch, and the node is authoritative.
+        // The node's uplink state applies even with a lower epoch, since a restore can lower the epoch.
         kept.update_from_node(&uplink(3, &["g1"]));
         assert_eq!(kept.held_by(), Some(&neighbour("g1")));
     }

@@ -1,14 +1,15 @@
 //! Uplink sharing on a site's LAN: one gateway, the proxy or "holder", holds the uplink and relays ("carries") the
 //! other gateways' sessions.
 //!
-//! - Each gateway finds its LAN address ([`interfaces`]), and follows it ([`binding`]).
-//! - It accepts its neighbours' connections ([`listener`]), answers their status requests ([`answering`]) and
-//!   relays their sessions ([`proxy_server`]).
+//! - Each gateway finds its LAN address ([`interfaces`]), and rebinds its listener when the address changes
+//!   ([`binding`]).
+//! - It accepts its neighbours' connections ([`listener`]), answers their status requests ([`answering`]) and relays
+//!   their sessions ([`proxy_server`]).
 //! - It polls the gateways that its own link depends on ([`watching`]).
-//! - The rules in [`twin_transports::uplink`] decide its session's route ([`paths`]) and when it claims the uplink
-//!   ([`keeper`]).
-//! - A gateway that finds no node asks any neighbour to relay it ([`proxy_client`]), a few at a time ([`rounds`]). A
-//!   gateway that cannot reach the proxy goes through a neighbour that can.
+//! - The rules in [`twin_transports::uplink`] decide the route of a gateway's session ([`paths`]) and when the gateway
+//!   claims the uplink ([`keeper`]).
+//! - A gateway that cannot reach a node tries its neighbours as relays ([`proxy_client`]), a few at a time
+//!   ([`rounds`]). A gateway that cannot reach the proxy goes through a neighbour that can.
 //! - Relayed heartbeats share packets ([`beats`]).
 //!
 //! Relays are not trusted: TLS runs end to end between each gateway and the node.

@@ -95,7 +95,7 @@ impl Neighbourhood {
         self.inspect(|state| state.not_listening.clone())
     }
 
-    /// The address at which other gateways reach this one, to be sent in a session's hello.
+    /// Returns this gateway's LAN address for a session's hello, and records the address as announced.
     pub(crate) fn announce_address(&self) -> Option<String> {
         let mut address = None;
         self.state.send_if_modified(|state| {
@@ -206,8 +206,8 @@ impl Neighbourhood {
         })
     }
 
-    /// Records a failed attempt to connect through the proxy. Of the possible failures, only `NodeSilent` counts
-    /// towards this gateway claiming the uplink.
+    /// Records a failed attempt to connect through the proxy. Only a `NodeSilent` failure can lead this gateway to
+    /// claim the uplink.
     pub(super) fn record_relay_failure(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
         let full = matches!(why, RelayFailure::Full).then(|| holder.clone());
         self.change_if_holder(holder, |state| std::mem::replace(&mut state.full_holder, full.clone()) != full);
@@ -244,8 +244,8 @@ impl Neighbourhood {
                 state.relay_failing_since = None;
                 state.full_holder = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
-                // The session is leaving the proxy for another route, although the uplink rules do not call for a
-                // direct link. So the node was unreachable through the proxy.
+                // The session is leaving the proxy although the uplink rules do not call for a direct link. This
+                // implies that the node was unreachable through the proxy.
                 state.relay_failing_since.get_or_insert(now);
             }
 

@@ -29,7 +29,7 @@ pub struct Lan {
     /// The address at which other gateways reach this one, if it differs from the listen address.
     pub advertise: Option<String>,
     /// Gateways to try as relays when the node is unreachable, as `host:port`. Needed only by a gateway that has never
-    /// reached the node. Any other gateway has saved the node's list of the site's gateways.
+    /// reached the node, since a gateway saves the list of the site's gateways that the node sends.
     pub neighbours: Vec<String>,
 }
 
@@ -39,9 +39,9 @@ impl Lan {
         Self { listen: listen.into(), advertise: None, neighbours: Vec::new() }
     }
 
-    /// Creates settings that suit every box of a fleet, on Linux. The gateway listens only while its site shares an
-    /// uplink, on port [`LAN_PORT`] of its private IPv4 LAN address, and never on a modem's address. It accepts
-    /// connections only from that subnet, and rebinds when the address changes.
+    /// Creates settings that suit every Linux box of a fleet. The gateway listens only while its site shares an uplink,
+    /// on port [`LAN_PORT`] of its private IPv4 LAN address, and never on a modem's address. It accepts connections
+    /// only from that LAN's subnet, and rebinds when the address changes.
     pub fn automatic() -> Self {
         Self::new("auto")
     }
@@ -81,12 +81,12 @@ impl Lan {
             .filter(|name| name.starts_with(|first: char| first.is_ascii_alphabetic()))
     }
 
-    /// Returns the listen address if it is a literal IP address and port, which needs no slow lookup.
+    /// Returns the listen address if it is a literal IP address and port, and so needs no DNS lookup.
     pub(super) fn literal(&self) -> Option<SocketAddr> {
         self.listen.parse().ok()
     }
 
-    /// Finds the box's LAN, if the listener depends on it.
+    /// Finds the box's LAN subnet if the listen or advertised address is derived from it, and returns `None` otherwise.
     pub(super) fn subnet(&self) -> Result<Option<Subnet>, String> {
         let is_unspecified =
             self.advertise.is_none() && self.literal().is_some_and(|address| address.ip().is_unspecified());

@@ -22,8 +22,8 @@ use crate::limits::{
 use crate::session::attempt::FreshLink;
 use crate::shared::GatewayShared;
 
-/// Connects through the proxy, if there is one that this gateway should use. A proxy that has just lost the node gets
-/// up to `HOLDER_AWAY_MAX` to reconnect.
+/// Connects through the proxy, if this gateway should use one. If the proxy has just lost its link to the node, waits
+/// up to `HOLDER_AWAY_MAX` for it to reconnect.
 pub(crate) async fn connect_via_proxy(
     shared: &GatewayShared,
     lan: &Neighbourhood,
@@ -70,8 +70,8 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
             }
             Some(AlternativeRoute::Own) => own().await,
             Some(AlternativeRoute::Through(holder)) => {
-                // Before giving up a direct link, wait for the sessions relayed over it to move. Without a direct link
-                // there is no need to wait, because forwarded sessions do not use this gateway's link.
+                // Before closing a direct link, wait for the sessions relayed over it to switch routes. Without a
+                // direct link there is no need to wait, because forwarded sessions do not use this gateway's link.
                 if present.through.is_none() {
                     lan.until_none_relayed().await;
                 }

@@ -45,7 +45,7 @@ impl RelayPath {
     }
 }
 
-/// Asks `through`, the gateway that relays this one, to relay a neighbour too. Returns `None` if it declines.
+/// Asks `through`, this gateway's relay, to relay a neighbour too. Returns `None` if `through` declines.
 async fn pass_on(lan: &Neighbourhood, through: &ProxyGateway) -> Result<Option<TcpStream>, FrameError> {
     let mut next = NeighbourConnection::connect(&through.address.to_string()).await?;
     let question = NeighbourAsked { carry: true, is_passed_on: true, ..lan.question() };
@@ -95,8 +95,8 @@ async fn copy_and_shut_down(
     to.shutdown().await
 }
 
-/// Runs the copies in both directions. Once one direction has finished, the other gets `FAREWELL_TIMEOUT` to finish
-/// too.
+/// Copies data in both directions concurrently. Once one direction has finished, the other gets `FAREWELL_TIMEOUT` to
+/// finish too.
 async fn run_both_directions(
     up: impl Future<Output = std::io::Result<()>>,
     down: impl Future<Output = std::io::Result<()>>,

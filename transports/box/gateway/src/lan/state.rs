@@ -42,8 +42,8 @@ pub(super) struct LanState {
     pub(super) last_through_says: RelayStatus,
     /// The number of times that the proxy, or this gateway's current or last relay, has become available for relaying.
     pub(super) relay_recoveries: u64,
-    /// Whether the node has sent the uplink state in this session. That frame shows that the node accepts relayed
-    /// sessions on this link.
+    /// Whether the node has sent the uplink state in this session. Receiving that state shows that the node accepts
+    /// relayed sessions on this link.
     pub(super) has_uplink_state: bool,
     /// When the gateway last went from having no session to having one, or the reverse.
     pub(super) connectivity_changed_at: Duration,
@@ -84,7 +84,7 @@ pub(crate) struct ProxyGateway {
     pub(crate) is_passed_on: bool,
 }
 
-/// The status reported by the gateway that relays this one.
+/// The status reported by this gateway's relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RelayStatus {
     /// Whether the relay currently accepts sessions.
@@ -153,7 +153,7 @@ impl LanState {
         self.has_uplink_state = false;
     }
 
-    /// A neighbour's address, if the node or another gateway named it in this run or an earlier one.
+    /// Returns a neighbour's address, if it was learned from the node or another gateway, in this or an earlier run.
     pub(super) fn address_of(&self, gateway: &GatewayName) -> Option<&str> {
         let mut known = self.uplink.neighbours.iter().chain(&self.kept.neighbours);
         known.find(|neighbour| neighbour.name == *gateway).map(|neighbour| neighbour.address.as_str())
@@ -164,8 +164,8 @@ impl LanState {
         self.last_through.as_ref().filter(|_| matches!(self.session, Some(SessionKind::Carried)))
     }
 
-    /// Returns whether a relay is known to be possible: the site shares an uplink or had a proxy, or a gateway has
-    /// relayed this one before.
+    /// Returns whether a relay may be available: the site shares an uplink or had a proxy, or this gateway's current or
+    /// last session was relayed.
     pub(super) fn may_have_relay(&self) -> bool {
         self.uplink.one || self.last_through.is_some() || self.kept.holder.is_some()
     }

@@ -2,12 +2,13 @@
 //! which is deleted once all of them are settled.
 //!
 //! A chunk's *note* is a separate row that records which of the chunk's messages are settled. Notes are written lazily:
-//! losing one in a crash is harmless, because the node detects the resent messages by their sequence numbers, and most
-//! chunks are deleted whole within milliseconds. A note is written immediately if a resend would have an effect (dead
-//! letters), and with the next commit if its chunk lingers because one of its messages has to wait.
+//! losing a note in a crash is harmless, because the node detects the resent messages by their sequence numbers, and
+//! most chunks are deleted whole within milliseconds. A note is written immediately if it records a dead letter, since
+//! resending that message could have an effect. It is written with the next commit if a waiting message keeps its chunk
+//! in the file for long.
 //!
 //! Rows are cached in memory and evicted oldest first, so that sending rarely reads the disk. When settled messages
-//! take too much of the file, mostly settled rows are rewritten without them.
+//! take up too much of the file, rows that consist mostly of settled messages are rewritten without them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(crate) struct OutboxChunk {
     /// durable. If so, acks cannot fulfil the promise; only the chunk's commit can, because that message's outcome is
     /// written in that commit or before it.
     unsettled: bool,
-    /// The chunk's position in creation order, which gives its age in rows.
+    /// The chunk's position in creation order. Used to measure its age as the number of newer chunks.
     born: u64,
     outcomes: Option<Box<MessageOutcomes>>,
 }
@@ -127,7 +128,7 @@ impl OutboxChunks {
         self.garbage_bytes
     }
 
-    /// Returns whether a written chunk's note needs to be written eventually.
+    /// Returns whether any chunk in the file has an outdated note.
     pub(crate) fn is_stale(&self) -> bool {
         !self.stale.is_empty()
     }
@@ -356,7 +357,7 @@ impl OutboxChunks {
         Some(row.slice(at as usize..(at + bytes) as usize))
     }
 
-    /// Marks a message as settled, and removes the chunk if that was its last message and it is sealed.
+    /// Marks a message as settled. Removes the chunk if it is sealed and has no pending messages left.
     pub(crate) fn done(
         &mut self,
         index: ChunkIndex,

@@ -1,5 +1,5 @@
-//! The bounded store of permanently refused messages. The oldest are dropped and counted. [`crate::core::dead_letters`]
-//! lists, replays and discards them.
+//! The bounded store of permanently refused messages. When it is full, the oldest are dropped and counted.
+//! [`crate::core::dead_letters`] lists, replays and discards dead letters.
 
 use std::collections::VecDeque;
 use std::fmt;

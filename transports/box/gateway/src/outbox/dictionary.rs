@@ -15,7 +15,7 @@ use twin_transports::intern::path_weight_bytes;
 
 use crate::limits::{DICTIONARY_BYTES_MAX, DICTIONARY_PATHS_MAX};
 
-/// The number of dictionary paths needed to decode a body: all of its indexes are below this.
+/// The number of dictionary paths needed to decode a body: all path indexes in the body are below this number.
 pub(crate) type DictionaryLengthNeeded = u32;
 /// Marks a body that has inline paths, which are not in the dictionary.
 pub(crate) const INLINE: DictionaryLengthNeeded = u32::MAX;

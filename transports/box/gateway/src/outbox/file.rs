@@ -174,7 +174,8 @@ fn read(
         (meta, loaded)
     };
 
-    // The file is a fully readable outbox, so allow writes. Any error before this line left an existing file unchanged.
+    // The file is a fully readable outbox, so allow writes. An error before this point leaves an existing file
+    // unchanged.
     held.let_through().map_err(|error| failed(redb::Error::Io(error)))?;
     kept.keep();
 

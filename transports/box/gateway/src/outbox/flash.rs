@@ -8,9 +8,9 @@
 //! **A restart does not raise the balance.** The file stores a lower bound: the balance minus one step, where a step is
 //! the daily budget divided by `FLASH_STEP_PART`. The bound is written as part of a commit that happens anyway. It is
 //! updated when the balance falls below it, or has refilled to four steps above it. So a crash lowers the balance by up
-//! to one step, plus the amount refilled since the bound was written. A crash can raise the balance only by the bytes
-//! by which the latest commits, usually just one, overran the step. The budget does not refill while the gateway is
-//! off, because no clock measures that time.
+//! to one step, plus the amount refilled since the bound was written. A crash can raise the balance only if the latest
+//! commits, usually just one, took it below the stored bound, and only by that difference. The budget does not refill
+//! while the gateway is off, because no clock measures that time.
 
 use std::time::Duration;
 
@@ -54,7 +54,8 @@ impl FlashWriteBudget {
             return;
         }
         self.left_bytes = self.left_bytes.saturating_add(i64::try_from(gained).unwrap_or(i64::MAX)).min(self.day_bytes);
-        // Advance `refilled` only by the time that earned whole bytes, so that the remainder carries over.
+        // Advance `refilled` only by the time needed to refill the `gained` whole bytes, so that the remainder carries
+        // over.
         let took_ms = (gained * DAY_MS).div_ceil(u128::from(day_bytes));
         self.refilled = Some(since + Duration::from_millis(u64::try_from(took_ms).unwrap_or(u64::MAX)));
     }
@@ -118,7 +119,7 @@ mod tests {
         flash.advance(HOUR, 0);
         flash.advance(HOUR, 20_000);
         assert_eq!(flash.left_bytes(), Some(4_000));
-        // Many small steps refill as much as one large step.
+        // Refilling in many small time steps adds as much as refilling in one large step.
         for second in 1..=3600 {
             flash.advance(HOUR + Duration::from_secs(second), 20_000);
         }

@@ -1,5 +1,5 @@
-//! The outbox's on-disk format. There is one table per key family, and rows are records to which fields are only ever
-//! appended.
+//! The outbox's on-disk format. There is one table per kind of key. Rows are records, whose format evolves only by
+//! appending fields.
 //!
 //! Files of formats 2 and 3 are upgraded when they are first opened. Format 4 adds message timestamps; the times of
 //! messages written in earlier formats count as approximate.
@@ -40,7 +40,8 @@ pub(crate) const DEAD_LETTERS_KEY: &str = "dead_letters";
 pub(crate) const BOOTS_KEY: &str = "boots";
 /// The current format version. Version 1 had a row per message, version 2 had no alarms, and version 3 had no times.
 pub(crate) const FORMAT_VERSION: u32 = 4;
-/// The oldest supported version. Opening upgrades it without rewriting messages, since later versions only add content.
+/// The oldest supported format version. Opening upgrades such a file without rewriting its messages, since later
+/// versions only add content.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 2;
 
 record! {
@@ -109,7 +110,7 @@ record! {
         pub(crate) origin: u8,
         /// The time of measurement supplied by the application.
         pub(crate) given: Option<WallTime>,
-        /// Earlier reports were merged into this one.
+        /// Whether earlier reports were merged into this report.
         pub(crate) is_merged: bool,
         /// For a replayed dead letter, the gateway run in which `uptime_ms` was recorded. `None` means the run given by
         /// the message's `stay.boot`.
@@ -179,7 +180,7 @@ record! {
         /// The number of this gateway's last attachment of the device. Earlier releases also stored other gateways'
         /// attachment numbers here.
         pub(crate) saw: AttachmentNo,
-        /// This gateway's last attached stay, and its attachment number.
+        /// This gateway's last attached `Stay`, and its attachment number.
         pub(crate) attached: Option<(Stay, AttachmentNo)> = None,
         /// All state messages and alarms up to this `Stay` are settled, even if chunks still contain them.
         pub(crate) done: Stay = Stay::default(),

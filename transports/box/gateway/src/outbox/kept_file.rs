@@ -40,7 +40,8 @@ impl MinLengthFile {
         Ok(Self(Arc::new(MinLengthFileInner { file, lengths: Mutex::new(FileLengths { logical, real: logical }) })))
     }
 
-    /// Extends the file to the reserved size. A failure is only logged, since only a later start needs the space.
+    /// Extends the file to the reserved size. A failure is only logged, since the space is needed only for a later
+    /// start on a full disk.
     pub(crate) fn keep(&self) {
         let mut lengths = self.0.lengths.lock();
         let Some(missing) = OUTBOX_KEPT_BYTES.checked_sub(lengths.real).filter(|missing| *missing > 0) else { return };

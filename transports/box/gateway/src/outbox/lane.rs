@@ -1,5 +1,5 @@
-//! The queue of one twin's messages of one class, ordered by sequence number. Tracks which messages are in flight, next
-//! to send, or settled.
+//! The queue of one twin's messages of one class, ordered by sequence number. Tracks which messages are in flight or
+//! settled, and which message to send next.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl PendingMessage {
     }
 }
 
-/// A lane: a queue whose first `cursor` messages are in flight.
+/// A lane: the send queue of one twin's messages of one class. The first `cursor` messages are in flight.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     queue: VecDeque<PendingMessage>,
@@ -197,7 +197,8 @@ impl SendQueue {
         });
     }
 
-    /// Removes the last message, whatever its state, if a merged message that starts at `first` covers its numbers.
+    /// Removes the last message, even if it is in flight, if a merged message that starts at `first` covers its
+    /// sequence numbers.
     pub(crate) fn pop_covered(&mut self, stay: Stay, first: Seq) -> Option<PendingMessage> {
         let covered = self.queue.back().is_some_and(|last| last.stay == stay && last.first >= first);
         if covered { self.queue.pop_back() } else { None }

@@ -15,7 +15,7 @@ use crate::outbox::format::{
 };
 use crate::outbox::row::{RowError, RowMessage, decode_header, messages};
 
-/// The content of an outbox file, without its identity.
+/// The content of an outbox file, except for the outbox's identity.
 pub(crate) struct LoadedOutbox {
     pub(crate) twins: Vec<(TwinId, TwinRow)>,
     pub(crate) chunks: Vec<OpenedChunk>,

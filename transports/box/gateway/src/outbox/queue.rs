@@ -1,14 +1,14 @@
-//! The ordered queue of writes for the writer, and how much of it is durable.
+//! The ordered queue of writes for the writer, and the number of the last durable write.
 //!
 //! **Durability.** Each row of messages has a [`DurabilityPromise`], which is fulfilled as soon as *either* the row's
 //! commit is durable *or* the node has acked all of its messages. An ack means that the cell has committed the
 //! messages, which is a stronger guarantee than the local disk gives. So when acks are fast, a row's write is delayed
 //! until its `due` time. If the whole row is acked by then, it is [spared](WriteQueue::spare): never written. Otherwise
-//! it is written, while it is also being sent. A commit takes the due writes and all writes before them, but no later
-//! writes ([`WriteQueue::upto`]).
+//! it is written while its messages are being sent. A commit takes the due writes and all writes before them, but no
+//! later writes ([`WriteQueue::upto`]).
 //!
-//! **Why this is safe.** No result for the application, no removal of a message and no fulfilled promise depends on
-//! anything that a crash could undo:
+//! **Why this is safe.** Results returned to the application, removals of messages and fulfilled promises never depend
+//! on state that a crash could undo:
 //!
 //! - A crash loses a message that was sent but neither acked nor written. Its promise was never fulfilled. If the
 //!   message took effect anyway, its stamp contains this boot number, which is never reused: the next boot number is
@@ -22,9 +22,9 @@
 //!   durable in the device's row (`attaching.rs`).
 //! - A message that must not be sent before it is durable (a merged message, or a message with a source position)
 //!   cannot be acked before then either.
-//! - A commit always takes a prefix of the queue. It takes the whole queue if the queue holds anything other than
-//!   message rows and their removals, such as dead letters or device rows. So a write on which a row's outcome depends
-//!   is never committed after the row.
+//! - A commit always takes a prefix of the queue. It takes the whole queue if the queue holds other writes than message
+//!   rows and their removals, for example dead letters or device rows. So a write on which a row's outcome depends is
+//!   never committed after the row.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -218,7 +218,7 @@ impl WriteQueue {
     /// Reserves a write for the open chunk, and returns its number for [`WriteQueue::fill`]. The chunk is written by
     /// `due`, unless it is spared. **Invariant:** the write is filled before a commit takes it.
     pub(crate) fn reserve(&mut self, key: u64, promise: Arc<DurabilityPromise>, due: Duration) -> u64 {
-        // Writes are committed in order, so bring forward any earlier chunk's deadline that is later than `due`.
+        // Writes are committed in order, so cap the deadlines of earlier chunks at `due`.
         self.dues.iter_mut().rev().take_while(|(_, other)| *other > due).for_each(|(_, other)| *other = due);
         let write = self.put(OutboxWrite::Chunk { key, row: Bytes::new(), promise });
         self.dues.push_back((write, due));

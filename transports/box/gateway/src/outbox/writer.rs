@@ -33,7 +33,8 @@ fn write_all(shared: &GatewayShared, db: &Database) {
     while let Some(taken) = next(shared) {
         let OutboxWriteBatch { writes, upto, file_bytes } = taken;
         if writes.is_empty() {
-            // Nothing to commit, for example because only notes were pending and their rows have since been removed.
+            // There is nothing to commit, for example because only notes were pending and their chunks have since been
+            // removed.
             shared.with(|core, now| core.written(upto, now));
             continue;
         }
@@ -122,10 +123,11 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
 fn apply(db: &Database, writes: &[OutboxWrite], file_bytes: u64) -> Result<(), redb::Error> {
     let mut txn = db.begin_write()?;
     // After a kill, reopening scans the whole file (about 100 ms per 100 MB), unless commits save the allocator state.
-    // That costs each commit a second fsync and 50 % more CPU, so it is enabled only if the scan would be long.
+    // Saving that state costs each commit a second fsync and 50 % more CPU, so it is enabled only if the scan would be
+    // long.
     txn.set_quick_repair(file_bytes >= QUICK_REPAIR_FROM_BYTES);
 
-    // Most commits touch only message rows, and opening a table has a cost, so open the others only if needed.
+    // Most commits touch only message rows, and opening a table has a cost, so open the other tables only if needed.
     let mut rare = false;
     {
         let mut chunks = txn.open_table(CHUNKS)?;

@@ -78,7 +78,7 @@ fn further_frames_wait_for_enough_twins_and_respect_the_in_flight_limit() {
     assert_eq!(sent, READS_IN_FLIGHT_MAX);
 }
 
-/// The number of reads to issue: enough that their twins do not fit in the maximum number of frames in flight.
+/// The number of twins in a read that is too large for the maximum number of frames in flight.
 const READ_CALLS: usize = READ_TWINS_MAX * (READS_IN_FLIGHT_MAX + 1);
 
 #[test]

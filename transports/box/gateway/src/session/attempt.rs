@@ -207,8 +207,9 @@ fn not_trusted(error: &dyn std::fmt::Display) -> SessionEnd {
     SessionEnd::Failed(format!("{error}; the CA in the credentials does not match the node at this address"))
 }
 
-/// The TLS alerts that this side raises when it does not trust the node's certificate: bad certificate, unknown CA, and
-/// a signature that does not match the CA (every node's CA has the same name).
+/// The TLS alerts that the gateway raises when it does not trust the node's certificate: bad certificate, unknown CA,
+/// and invalid signature. A certificate from the wrong CA causes the last alert, because every node's CA has the same
+/// name.
 const NOT_TRUSTED: [u8; 3] = [42, 48, 51];
 
 /// Classifies a failed QUIC connection. A node at its connection limit refuses with a QUIC error code, and a standby

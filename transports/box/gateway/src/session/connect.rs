@@ -115,16 +115,16 @@ impl Connector {
             let delay = self.pause(&end, self.now().saturating_sub(begun));
             self.note(&end, delay);
 
-            // A node that refused the gateway would also refuse it through a neighbour.
+            // A node that refused the gateway would also refuse a session relayed by a neighbour.
             let is_refused = matches!(end.decisive(), SessionEnd::Refused { .. });
             if is_refused {
-                // Restart the attempt through neighbours: it is not polled during the long delay after a refusal, and
-                // would be stale afterwards.
+                // Restart the attempt to connect through neighbours: that future is not polled during the long delay
+                // after a refusal, and would be stale afterwards.
                 carried = self.carried();
             }
 
             tokio::select! {
-                // The loop condition handles the stop.
+                // The loop condition handles the shutdown.
                 () = self.shared.stop.cancelled() => {}
                 () = self.renewal.renewed_within(delay) => {}
                 link = &mut carried, if !is_refused => {
@@ -160,7 +160,7 @@ impl Connector {
             }
         };
 
-        // The next search starts a new attempt through neighbours.
+        // Replace `carried`, so that the next search starts a fresh attempt to connect through neighbours.
         *carried = self.carried();
         self.retry.lock().connected(reached.begun.elapsed());
         self.retry.lock().set_spread(Duration::from_millis(control.welcome.spread_ms.into()));
@@ -221,7 +221,7 @@ impl Connector {
         reached: Option<FreshLink>,
         carried: &mut BoxFuture<'a, FreshLink>,
     ) -> Result<(FreshLink, ControlStream), SessionEnd> {
-        // The node's last refusal of a session through a neighbour.
+        // The node's last refusal of a session that was relayed by a neighbour.
         let mut refused = None;
         if let Some(reached) = reached {
             match self.greet(&reached).await {
@@ -306,8 +306,8 @@ impl Connector {
         }
     }
 
-    /// Handles a failure to open a session through a neighbour. Returns the node's refusal as text, if there was a
-    /// refusal: a gateway without a direct route has no other explanation to report.
+    /// Handles a failure to open a session through a neighbour. If the node refused the session, returns the refusal as
+    /// text, because it is the only explanation that a gateway without a direct route can report.
     fn note_carried(&self, reached: &FreshLink, end: &SessionEnd) -> Option<String> {
         tracing::info!(%end, through = ?reached.through, "failed to open a session through a neighbouring gateway");
         let (SessionEnd::Refused { code, message, .. }, Some(through)) = (end, &reached.through) else { return None };
@@ -318,7 +318,8 @@ impl Connector {
         Some(format!("through gateway {}: {end}", through.name))
     }
 
-    /// Returns a future that waits until neighbours should be tried, and resolves with a link through one of them.
+    /// Returns a future that waits until it is time to try neighbours as relays, and resolves with a link through one
+    /// of them.
     fn carried(&self) -> BoxFuture<'_, FreshLink> {
         let Some(lan) = &self.shared.lan else { return Box::pin(std::future::pending()) };
         Box::pin(async move {

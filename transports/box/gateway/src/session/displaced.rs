@@ -1,9 +1,10 @@
-//! The reconnect backoff of a gateway whose session was replaced by another with the same credentials. Does no I/O.
+//! The reconnect backoff of a gateway whose session was replaced by another session with the same credentials. Does no
+//! I/O.
 //!
 //! The node accepts the box that connected last. So two boxes with the same credentials, such as an old box that is
 //! plugged in again beside its replacement, would take all of their site's devices from each other for ever. **To limit
-//! this flapping,** a displaced gateway doubles its delay each time. Once the other box is gone, the remaining delay is
-//! at most about as long as the two boxes ran together.
+//! this flapping,** a displaced gateway doubles its reconnect delay each time. Once the other box is gone, the gateway
+//! waits at most about as long as the two boxes ran together.
 
 use std::time::Duration;
 

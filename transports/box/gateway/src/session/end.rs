@@ -35,12 +35,12 @@ pub(crate) enum SessionEnd {
     /// The link failed.
     #[error("{0}")]
     Failed(String),
-    /// Several nodes were tried, and none of them opened a session.
+    /// A node search ended without a session. Combines the outcomes of all addresses that were tried.
     #[error("{text}")]
     NoneServes {
         /// The outcome that decides the retry delay.
         decisive: Box<SessionEnd>,
-        /// The answer of each node, as text.
+        /// The outcome of each attempt, and any other failures of the search, as text.
         text: String,
         /// The time at which the search would have retried a standby or a busy node.
         again_at: Option<Instant>,
@@ -52,7 +52,7 @@ impl SessionEnd {
         Self::Failed(error.to_string())
     }
 
-    /// Returns the outcome that decides the retry delay, if several nodes were tried, and otherwise `self`.
+    /// Returns the outcome that decides the retry delay: the `decisive` field of `NoneServes`, and otherwise `self`.
     pub(crate) fn decisive(&self) -> &Self {
         match self {
             Self::NoneServes { decisive, .. } => decisive,

@@ -63,7 +63,7 @@ pub struct EnrolmentError(String);
 pub struct EnrolledBox {
     /// The gateway's credentials, for [`Enrolment::store`].
     pub credentials: Credentials,
-    /// The devices most recently served by the gateway's previous box.
+    /// The devices that the gateway last served on its previous box.
     pub devices: Vec<TwinId>,
 }
 

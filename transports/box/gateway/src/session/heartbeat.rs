@@ -39,7 +39,8 @@ pub(crate) async fn heartbeats(
             lan.until_next_beat(at, every).await
         } else {
             sleep_until(at + every).await;
-            // Restart the interval from now, so that a suspend of the machine causes no burst of heartbeats.
+            // Restart the interval from now, so that no burst of heartbeats follows when the machine resumes from
+            // suspend.
             Instant::now()
         };
     }
@@ -57,7 +58,7 @@ fn heartbeat(shared: &GatewayShared, link: &Link) -> Bytes {
     let health = &mut heartbeat.health;
     health.load_hundredths = load_hundredths().map(|load| load.min(LOAD_HUNDREDTHS_MAX));
     health.cpus = cpus();
-    // A TCP link has no round-trip time before its first response.
+    // A TCP link has no round-trip time estimate until it has received a response.
     health.round_trip_us =
         (!path.round_trip.is_zero()).then(|| u32::try_from(path.round_trip.as_micros()).unwrap_or(u32::MAX));
     (health.packets_sent, health.packets_lost) = path.packets.map(|packets| (packets.sent, packets.lost)).unzip();

@@ -48,7 +48,7 @@ pub(crate) enum LivenessVerdict {
 #[derive(Debug)]
 pub(crate) struct LivenessMonitor {
     received: u64,
-    /// The number of packets sent as of the last check that found a newly received packet.
+    /// The value of the sent-packet counter at the last check that found a newly received packet.
     sent_then: u64,
     waiting_since: Option<Duration>,
     was_silent: bool,
@@ -88,13 +88,13 @@ impl LivenessMonitor {
         self.crowd = Some(ReconnectingCrowd { until: now + spread * CROWD_SPREADS, delay: crowd_delay(spread) });
     }
 
-    /// Ends the grace period set by `expect_crowd` if an alarm is waiting. `holds_alarm` is called only during that
-    /// period.
+    /// Ends the grace period set by `expect_crowd` if the outbox holds an alarm. `holds_alarm` is called only during
+    /// that period.
     pub(crate) fn hurry_for_alarm(&mut self, holds_alarm: impl FnOnce() -> bool) {
         self.crowd = self.crowd.filter(|_| !holds_alarm());
     }
 
-    /// Evaluates the current counters.
+    /// Returns a verdict on whether the node is responding, based on the current counters.
     pub(crate) fn check(&mut self, counters: TrafficCounters, now: Duration) -> LivenessVerdict {
         self.crowd = self.crowd.filter(|crowd| self.waiting_since.unwrap_or(now) < crowd.until);
         if counters.received != self.received {

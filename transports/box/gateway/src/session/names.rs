@@ -29,7 +29,7 @@ pub(crate) struct NodeNameResolver {
 
 struct NodeHostName {
     text: String,
-    /// The name came from the cluster, not from the options.
+    /// Whether the name came from the cluster rather than from the options.
     is_from_cluster: bool,
     is_lookup_pending: bool,
     /// The addresses from the last lookup that found any.

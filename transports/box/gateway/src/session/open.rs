@@ -82,8 +82,8 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
         link.close_as_stale();
         let latest = shared.core.lock().owner;
         let text = stale_owner_message(welcome.owner, latest);
-        // If only the term is stale, the new leader will be found soon. A node of an older lineage was abandoned by an
-        // operator, so back off for longer.
+        // If only the node's Raft term is stale, the new leader will be found soon. If its lineage is older, an
+        // operator has abandoned that node, so back off for longer.
         let is_given_up = welcome.owner.lineage < latest.lineage;
         return SessionOutcome::Ended(if is_given_up { SessionEnd::GivenUp(text) } else { SessionEnd::Failed(text) });
     }
@@ -151,7 +151,7 @@ fn stale_owner_message(found: OwnerOrder, latest: OwnerOrder) -> String {
 async fn goodbye(shared: &GatewayShared, link: &Link) -> SessionEnd {
     shared.stop.cancelled().await;
     if beat(shared, link).is_ok() {
-        // A close discards unsent data, so wait briefly. This is best effort.
+        // Closing the link discards unsent data, so give the heartbeat a moment to be sent. This is best effort.
         let moment = tokio::time::Instant::now() + GOODBYE_PAUSE;
         tokio::time::sleep_until(moment).await;
     }

@@ -10,16 +10,16 @@ use crate::session::address::NodeAddress;
 pub(crate) struct AddressPreference {
     /// The address that most recently served a session, which is tried first.
     first: Option<NodeAddress>,
-    /// Addresses to try last, because they have ended a session or failed to respond since they last served the
-    /// gateway.
+    /// Addresses to try last, because their node ended a session or failed to respond, and has not served the gateway
+    /// successfully since.
     last: Vec<NodeAddress>,
     /// The number of remaining searches that try only `first`, because its node was busy.
     busy_tries: u32,
 }
 
 impl AddressPreference {
-    /// Makes this address the first to try next time. Called if its session was healthy until the link failed, or if
-    /// the gateway was redirected to it.
+    /// Makes this address the first to try next time. Called if its session was healthy until the link failed or was
+    /// replaced, if the gateway was redirected to it, or if its node answered `busy`.
     pub(crate) fn served(&mut self, address: &NodeAddress) {
         self.last.retain(|last| last != address);
         self.first = Some(address.clone());

@@ -52,13 +52,13 @@ pub(crate) fn pause(
     }
 
     match end.decisive() {
-        // The node spreads its redirects over time, so use its delay as given. After a short session, back off instead:
-        // the nodes may be redirecting in a loop.
+        // The node already staggers its gateways' redirects, so use its delay without jitter. After a short session,
+        // back off instead: the nodes may be redirecting in a loop.
         SessionEnd::Refused { retry_after: Some(after), next: Some(_), .. } if lived >= SESSION_GOOD_AFTER => {
             (*after).min(RETRY_AFTER_MAX)
         }
         SessionEnd::Refused { retry_after: Some(after), .. } => {
-            // Treat an unavailable node like one that is down: another node will take over soon.
+            // Treat an unavailable node as if it were down, since another node will take over soon.
             let longest = if end.is(RefusalCode::Unavailable) { longest } else { RECONNECT_MAX };
             // Wait at least as long as the node asks, with jitter.
             jitter_up((*after).min(RETRY_AFTER_MAX), random).max(back_off(longest))

@@ -57,9 +57,9 @@ impl RenewableCredentials {
         Arc::clone(&state.credentials)
     }
 
-    /// Waits for `pause`, or until the files hold credentials other than those last used. New credentials justify an
-    /// immediate retry, whatever the last refusal was. They shorten only one delay: if the new credentials are refused
-    /// too, the next delay runs in full.
+    /// Waits for `pause`, or until the credential files differ from the credentials last used. New credentials justify
+    /// an immediate retry, whatever the last refusal was. They shorten only one delay: if the new credentials are
+    /// refused too, the next delay runs in full.
     pub(crate) async fn renewed_within(&self, pause: Duration) {
         let polling = async {
             let mut checks = tokio::time::interval(CREDENTIALS_LOOK_INTERVAL);

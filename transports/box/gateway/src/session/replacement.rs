@@ -1,7 +1,7 @@
 //! Opens a second link when the node has gone silent on the first.
 //!
-//! The link that responds first is used: the old one after a network hiccup, or the new one if the node has restarted
-//! or the path has changed. The old link is never closed on suspicion alone.
+//! The link that responds first is used: the old link after a network hiccup, or the new link if the node has restarted
+//! or the path has changed. Silence alone never makes the gateway close the old link.
 
 use std::future::Future;
 

@@ -131,8 +131,8 @@ impl ReconnectState {
                 absence.longest = longest_after(self.offline_for(now) / 4).max(self.own_spread());
                 (*retry_after)?
             }
-            // A long spreading period makes attempt timeouts long, so the search may continue for seconds after this
-            // handshake failed. Retry the address within this search.
+            // If the node spreads reconnects over a long period, attempt timeouts are long too, so the search may
+            // continue for seconds after this handshake failed. Retry the address within this search.
             SessionEnd::Failed(_) if self.spread > ATTEMPT_TIMEOUT_MIN => Duration::ZERO,
             _ => return None,
         };
@@ -154,8 +154,8 @@ impl ReconnectState {
     }
 }
 
-/// Returns the extra time that a node may need to respond while its gateways reconnect, spread over the period
-/// `spread`.
+/// Returns the extra time that a node may need to respond while its gateways reconnect. `spread` is the period over
+/// which they spread their reconnects.
 pub(crate) fn crowd_delay(spread: Duration) -> Duration {
     (spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT) / 2
 }

@@ -105,7 +105,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         self.answers.note(address, end);
     }
 
-    /// Adds the failure of another route to the search's error message.
+    /// Adds the failure of another route, such as a relayed connection, to the search's error message.
     pub(crate) fn explain(&mut self, why: Option<String>) {
         self.answers.explain(why);
     }

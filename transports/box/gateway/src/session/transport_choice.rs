@@ -1,8 +1,8 @@
 //! Chooses between QUIC and the TCP fallback. No I/O.
 //!
 //! TCP is tried once QUIC has had no response for [`QUIC_SILENCE_MAX`]. TCP is used only if it works while QUIC still
-//! gets no response. Otherwise, the gateways of a node that returns from an outage, which by then try both transports,
-//! could end up on TCP.
+//! gets no response. Without this condition, gateways could end up on TCP when their node returns from an outage, since
+//! by then they try both transports.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -28,8 +28,8 @@ fn open(node: &Node, neighbour: &TcpListener, dir: &Path) -> Gateway {
     Gateway::open(options(node, neighbour, dir)).unwrap()
 }
 
-/// Acts as the neighbour `name`, with a healthy uplink, until the gateway asks to be relayed. Returns the stream, whose
-/// remaining data is to be relayed to the node.
+/// Acts as the neighbour `name`, with a healthy uplink, until the gateway asks to be relayed. Returns the gateway's
+/// connection, which the caller must then relay to the node.
 async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
     let (recv, send) = gateway.into_split();
     let mut reader = FrameReader::new(recv, LAN_FRAME_BYTES_MAX);

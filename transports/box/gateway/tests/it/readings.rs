@@ -46,7 +46,7 @@ async fn read_all_returns_each_view_or_refusal_in_order() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
-    // Read more twins than `read_all` requests in one chunk, and more than fit in one frame.
+    // Read more twins than fit in one chunk of `read_all`, or in one frame.
     let twins: Vec<TwinId> = (0..2500).map(|n| id(&format!("d{n}"))).collect();
     for (n, twin) in twins.iter().enumerate().filter(|(n, _)| n % 5 != 0) {
         node.world.put(twin, &format!(r#"{{"n": {n}}}"#));

@@ -107,7 +107,7 @@ async fn old_gateways_late_report_is_superseded_after_roaming() {
     assert_eq!(node.world.reported(&label), r#"{"by":"b"}"#);
     assert_eq!(a.dead_letters().len(), 1);
     until("a knows of b", || matches!(a.link(&label), TwinLink::Conflict { .. })).await;
-    // The device can roam back once the backoff against flapping has ended.
+    // The device can roam back once gateway `a`'s takeover backoff, which prevents flapping, has expired.
     within("a's ack", a.report(&label, &json!({"by": "a again"})).await.unwrap().acked()).await.unwrap();
     assert_eq!(node.world.reported(&label), r#"{"by":"a again"}"#);
     until("b is told, though it says nothing", || matches!(b.link(&label), TwinLink::Conflict { .. })).await;

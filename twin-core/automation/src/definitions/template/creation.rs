@@ -9,8 +9,8 @@ use super::{Admission, Definitions, draft};
 use crate::behaviour::BehaviourCause;
 
 impl Definitions {
-    /// The sites, existing or not, in which an id matches a template with `create`. The longest site id comes first,
-    /// since the twin belongs to that site.
+    /// The sites, existing or not, in which a twin id matches a template with `create`. The longest site id comes
+    /// first, since the twin belongs to the existing site with the longest matching id.
     pub fn sites_to_create_in(&self, id: &TwinId) -> Vec<SiteId> {
         let patterns = self.templates.iter().filter(|template| template.creates).flat_map(|template| &template.pattern);
         let mut sites: Vec<SiteId> = patterns.flat_map(|pattern| pattern.sites_of(id)).collect();

@@ -34,7 +34,7 @@ pub struct DeviceKind {
 pub struct TwinDescription {
     /// The descriptions of properties.
     pub properties: Members,
-    /// The rules with an alarm, each with its `when`.
+    /// The name and `when` condition of each rule that has an alarm.
     pub rules: Vec<(DefinitionName, String)>,
 }
 

@@ -39,7 +39,7 @@ fn limits_only(template: &StoredDefinition) -> Option<Value> {
 }
 
 impl DefinitionSet {
-    /// Records the limits that an edit has replaced in `former_limits`. Before its creation, a template counts as
+    /// Appends to `former_limits` the limits that an edit has replaced. Before its creation, a template counts as
     /// having no limits.
     pub fn keep_former_limits(&mut self, before: &Self, now: WallTime) {
         let kind = DefinitionKind::Template;
@@ -59,7 +59,7 @@ impl DefinitionSet {
 }
 
 impl Template {
-    /// The tags that hold the limits of a twin's property, and its fixed limits.
+    /// The limit tags and the fixed limits that this template declares for a twin's property, each as `[min, max]`.
     fn limits(&self, property: &str, twin: &Twin) -> ([Option<&LimitTag>; 2], OwnLimits) {
         let Some(description) = self.properties.get(property).filter(|_| self.selects(twin)) else {
             return Default::default();
@@ -70,7 +70,8 @@ impl Template {
 }
 
 impl Definitions {
-    /// The limits of a series during a twin's tenure: the twin's own, or else its templates'.
+    /// The history of a series' limits during a twin's tenure. The twin's own limits take precedence over its
+    /// templates' limits.
     pub fn limit_history(&self, series: u64, site: &SiteId, id: &TwinId, tenure: &Departure) -> LimitHistory {
         self.limits_with_tags_of(series, &draft(id, site, &tenure.tags()))
     }

@@ -73,7 +73,7 @@ pub(super) struct StatedLimits {
     tags: Vec<(Path, LimitTag)>,
     /// The initial value that the template gives to the tag named by `maxTag`.
     initial_max: Option<f64>,
-    /// Set if the property has a unit. Holds the scale if it is a temperature unit.
+    /// Set if the property has a unit. Holds the temperature scale if the unit is a temperature unit.
     unit: Option<UnitKind>,
     decimals: Option<u8>,
     has_absolute: bool,
@@ -210,13 +210,13 @@ impl LimitedProperty {
         self.declarations.iter().any(|declaration| declaration.selector.is_some())
     }
 
-    /// The largest `decimals` among the templates with a watch; `None` if any of them does not specify it.
+    /// The largest `decimals` among the templates with a watch; `None` if any of those templates omits `decimals`.
     pub(crate) fn decimals(&self) -> Option<u8> {
         let watched = self.declarations.iter().filter(|declaration| declaration.stated.watch.is_some());
         watched.map(|declaration| declaration.stated.decimals).try_fold(0, |most, own| Some(own?.max(most)))
     }
 
-    /// The templates that would each make the property's limit binding without any other template.
+    /// The templates whose declaration alone is enough to make the property's limit binding.
     pub(crate) fn binding_templates(&self) -> impl Iterator<Item = &DefinitionName> {
         let binds = |at: &usize| TwinLimit { property: self, selected: 1 << at }.is_binding();
         (0..self.declarations.len()).filter(binds).map(|at| &self.declarations[at].template)
@@ -327,7 +327,8 @@ impl<'a> TwinLimit<'a> {
         own.or_else(|| self.first(|stated| stated.fixed[side as usize]))
     }
 
-    /// The template whose looser limit overrides the limit that is declared with the watch.
+    /// The other template, if any, whose looser fixed limit overrides the limit in the template that declares the
+    /// watch.
     pub(crate) fn loosened_by(self, side: Side) -> Option<&'a DefinitionName> {
         let fixed = |one: &Declaration| one.stated.fixed[side as usize];
         let meant = fixed(self.deciding().filter(|_| self.watch().is_some())?)?;
@@ -408,7 +409,7 @@ impl Definitions {
         self.limited.iter().filter_map(|property| property.of(twin)).filter(|limit| limit.is_binding()).collect()
     }
 
-    /// May any twin have a binding limit?
+    /// Returns true if the templates may give any twin a binding limit.
     pub fn has_binding_limit(&self) -> bool {
         !self.limited.is_empty()
     }

@@ -118,8 +118,8 @@ impl Definitions {
         self.limit_tags(id, TwinFields::Live(&draft(id, site, tags)))
     }
 
-    /// Refuses a device replacement if a tag copied from the old twin would act as a limit under another template of
-    /// the new twin, and is outside that limit's range.
+    /// Refuses a device replacement if the new twin's templates would turn a tag copied from the old twin into a new
+    /// limit, and the tag's value is outside that limit's `limitRange`.
     pub fn check_copied_limits(&self, [old, new]: [&TwinId; 2], site: &SiteId, tags: &Members) -> Result<(), Refusal> {
         let former = self.limits_of(old, site, tags);
         let initial = self.initial_values(new, site, tags).tags;
@@ -133,7 +133,7 @@ impl Definitions {
             .map_or(Ok(()), |limit| Err(limit.refusal()))
     }
 
-    /// Refuses the changes of tags that need the scope `operate`.
+    /// Refuses any tag change that requires the scope `operate`.
     pub(crate) fn check_operator_tags(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         let Some((site, tags)) = after.site().zip(after.tags()) else { return Ok(()) };
         let applied = |twin: &Twin| twin.tags()?.get(&Path::root().child(APPLIED_TAG));
@@ -145,7 +145,8 @@ impl Definitions {
         let former = self.limit_tags(id, TwinFields::Live(before));
         for limit in self.limit_tags(id, TwinFields::Live(after)) {
             let value = limit.of(TwinFields::Live(after));
-            // A twin that a template newly selects may have that template's initial limit, or no limit yet.
+            // If a template has just begun to select the twin, allow the limit tag to be missing or to have its initial
+            // value.
             let is_initial = || {
                 let own = tags.to_value().as_object().cloned().unwrap_or_default();
                 value.is_none() || self.initial_values(id, site, &own).tags.get(&*limit.tag) == own.get(&*limit.tag)

@@ -56,7 +56,7 @@ impl Watch {
         let critical = body.read("critical", "a positive margin beyond the limit, such as 4", |value| {
             number(value.into()).filter(|margin| *margin > 0.0)
         })?;
-        // Also accept the text form `LOW..HIGH`, which `valid` has in a message map.
+        // Also accept the text `LOW..HIGH`, which is the syntax of `valid` in a message map.
         let valid = body.read("valid", "the lowest and the highest plausible value, such as [-40, 60]", |value| {
             let Some((low, high)) = value.as_str().and_then(|text| text.split_once("..")) else { return range(value) };
             Some(low.trim().parse().ok()?..=high.trim().parse().ok()?).filter(|range| !range.is_empty())

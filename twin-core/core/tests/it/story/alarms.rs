@@ -162,7 +162,7 @@ fn alarm_numbers_are_not_reused_in_a_later_incarnation_or_lineage() {
     restored.raise(&bs1, 10, warm(Value::Null)).answer.unwrap();
     let numbers = restored.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>();
     assert_eq!((numbers[0], numbers[9]), (1, LINEAGE_SPAN + 10));
-    // After a delete and re-creation, numbering continues above the old alarms.
+    // After the twin is deleted and recreated, new alarms get higher numbers than the old alarms had.
     twin.step(TwinCommand::Delete { precondition: Precondition::None }).answer.unwrap();
     assert_eq!(twin.rows.alarms, None);
     twin.put("{}", "{}").answer.unwrap();

@@ -111,8 +111,8 @@ fn the_hot_row_of_a_usual_report_stays_small() {
     assert!(row_bytes < 600, "{row_bytes} B for {json_bytes} B with metadata");
 }
 
-/// Up to 65,536 events are kept for observers that resume their stream, so an event must not keep its report's whole
-/// frame in memory.
+/// The event ring buffer keeps up to 65,536 events for observers that resume their stream, so an event must not keep
+/// the whole frame of its report in memory.
 #[test]
 fn a_reported_event_retains_neither_the_frame_nor_the_path_table() {
     let (mut twin, g1) = (Stored::registered(), sender("g1", 1, 0));

@@ -38,7 +38,8 @@ pub(super) enum Act {
         length: u64,
         body: Body,
     },
-    /// An alarm message that covers `length + 1` sequence numbers. With `lost`, it declares them lost instead.
+    /// An alarm message that covers `length + 1` sequence numbers. If `lost` is set, the message declares those numbers
+    /// lost instead of carrying an alarm.
     Alarm {
         who: Who,
         from: i64,

@@ -41,8 +41,8 @@ struct Bench {
     rows: TwinRows,
     floor: u64,
     model: Option<Life>,
-    /// The highest values so far of the three section versions, the attachment and alarm numbers, and the twin's
-    /// version.
+    /// The highest value seen so far of each counter: the three section versions, the attachment number, the alarm
+    /// number, and the twin's version.
     shown: [u64; 6],
     now: i64,
 }

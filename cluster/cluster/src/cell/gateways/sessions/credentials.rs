@@ -30,7 +30,7 @@ impl GatewaySessions {
     /// Ends the sessions whose certificates have expired. Returns their gateways.
     pub(crate) fn end_expired(&self, now: WallTime) -> Vec<GatewayId> {
         let has_ended = |session: &GatewaySession| session.hello.ends_at.is_some_and(|ends_at| ends_at <= now);
-        // This runs once a second and rarely finds anything, so check under the read lock first.
+        // This runs once a second and rarely finds an expired session, so check under the read lock first.
         if !self.table.read().open.values().any(has_ended) {
             return Vec::new();
         }

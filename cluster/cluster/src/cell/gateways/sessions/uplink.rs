@@ -1,4 +1,4 @@
-//! The part of gateway sessions that serves a site's shared uplink.
+//! The methods of gateway sessions that manage a site's shared uplink.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ impl GatewaySessions {
         }
     }
 
-    /// Stores a gateway's LAN status. Returns `true` if the session has only now become eligible for updates of the
-    /// uplink's state.
+    /// Stores a gateway's LAN status. Returns `true` if this call makes the session eligible for uplink state updates
+    /// for the first time.
     pub(crate) fn set_lan_status(&self, gateway: &GatewayId, status: LanStatus) -> bool {
         let mut table = self.table.write();
         let Some(session) = table.open.get_mut(gateway) else { return false };

@@ -25,8 +25,8 @@ struct Excess {
 }
 
 impl<O: GrainOwner> GrainTable<O> {
-    /// Evicts grains and packed twins to make room for twins that are being loaded. Returns the bytes of the shared
-    /// budget that are free for read-ahead. At least half of the grains' own budget is counted as in use.
+    /// Evicts grains and packed twins to make room for twins that are being loaded. Returns the number of bytes that
+    /// the shared budget has free for read-ahead, assuming that grains use at least half of their own budget.
     pub(in crate::cell::grains) fn make_room(&self, owner: &O, twins: &[TwinId]) -> u64 {
         let grains_min = owner.reader().packed_count() / PACKED_TWINS_PER_GRAIN;
         let mut packed = 0;
@@ -110,7 +110,7 @@ impl<O: GrainOwner> GrainTable<O> {
     }
 }
 
-/// The memory of the node's packed twins and dirty rows.
+/// The memory used by the node's packed twins and dirty rows, in bytes.
 fn row_bytes(owner: &impl GrainOwner) -> u64 {
     let budgets = owner.reader().budgets();
     budgets.packed_bytes() + budgets.dirty_bytes()

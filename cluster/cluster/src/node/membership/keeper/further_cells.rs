@@ -19,8 +19,8 @@ fn matched(metrics: &RaftMetrics, replica: ReplicaId) -> Option<LogId> {
 }
 
 /// Reads a further cell's membership from Raft's metrics. A member counts as caught up only once it has the latest
-/// membership entry, so that the log of a rejoining replica has passed its fence (see `cell_departure`) before the
-/// replica gets a vote.
+/// membership entry. This ensures that a rejoining replica's log has passed its fence (see `cell_departure`) before the
+/// replica becomes a voter.
 fn cell_members(metrics: &RaftMetrics) -> RaftMembers {
     let mut members = members(metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO);
     members
@@ -59,8 +59,8 @@ impl Membership {
         }
 
         if members.unfinished.is_none() {
-            // Change nothing while the local registry is stale, because an outdated cell row could undo a replica move,
-            // or while an intended voter has no node row.
+            // Change nothing while an intended voter has no node row, or while the local registry is stale. An outdated
+            // cell row could undo a replica move.
             if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
                 return Ok(());
             }
@@ -74,8 +74,8 @@ impl Membership {
             }
         }
 
-        // Keep a leaving replica as a learner while the cell's row names it. It must keep receiving the log, because
-        // its node still uses it to route requests.
+        // Keep a leaving replica as a learner while the cell's row names it. The replica must keep receiving the log,
+        // because its node still uses the replica to route requests.
         let is_due = |step: &MembershipStep| cell.leaving.is_none() || !matches!(step, MembershipStep::Forget(_));
         let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
         tracing::info!(
@@ -85,8 +85,8 @@ impl Membership {
 
         let change = async {
             match step {
-                // Skips `others_may_lead`: other nodes can always lead a further cell, and this node may not lead the
-                // registry.
+                // There is no need to call `others_may_lead`, since other nodes can always lead a further cell.
+                // Besides, this node might not be the registry's leader.
                 MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
                 step => self.take_step(raft, &nodes, step).await,
             }

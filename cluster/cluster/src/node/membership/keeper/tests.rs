@@ -176,7 +176,7 @@ proptest! {
                 present.insert(id * 10);
             }
             if votes.intersection(&present).count() < 2 {
-                // There is no leader, and the next leader counts absences from zero.
+                // There is no leader. The next leader will restart the voters' offline timers from zero.
                 absences = VoterAbsences::default();
                 continue;
             }

@@ -52,13 +52,14 @@ pub(crate) enum PlacementDecision {
     Unmeasured,
     /// No other cell is nearer by at least the margin that a move requires.
     Stay,
-    /// The given cell is nearer by the margin. The site moves if that cell stays nearer for the given remaining time.
+    /// The given cell is nearer by the required margin. The site moves if that cell stays nearer until the given
+    /// duration has elapsed.
     Wait(CellId, Duration),
     /// The site moves to this cell.
     Move(CellId),
 }
 
-/// Consecutive surveys that found one cell nearer by the margin.
+/// Consecutive surveys that found the same cell to be nearer than the site's own cell by the required margin.
 #[derive(Clone, Copy, Debug)]
 struct SurveyStreak {
     since: Duration,

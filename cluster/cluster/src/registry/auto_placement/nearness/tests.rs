@@ -107,7 +107,8 @@ fn surveys_start_over_after_a_long_gap() {
 }
 
 proptest! {
-    /// Each link is up to 20% plus 4 ms slower than its minimum. In four of five surveys, one link is also congested.
+    /// Each link's round-trip time exceeds its minimum by up to 20% plus 4 ms. In four of five surveys, one link is
+    /// also congested.
     #[test]
     fn jitter_does_not_move_a_site_from_its_nearest_cell(
         lines in vec(5_u64..80, 4),

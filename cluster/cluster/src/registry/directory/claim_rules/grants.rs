@@ -25,8 +25,8 @@ enum Stage {
     Asked,
     /// The request is in flight to the cell that must free the id.
     Freeing(Grant, FreeingCell),
-    /// The given cell has voided the old claim under the given leadership, but has not yet checked the grain for a
-    /// twin.
+    /// The cell (second field) has voided the old claim during the given leadership (third field), but has not yet
+    /// checked whether the grain has a twin.
     Checking(Grant, usize, u64),
     Freed(Grant),
     Granted(ClaimRow),

@@ -62,8 +62,8 @@ impl Model {
 
     pub(super) fn begin_deletion(&mut self, site: usize) {
         let Some(cell) = (0..CELLS).find(|cell| self.is_open(*cell, site)) else { return };
-        // A further cell does not check for a move before it deletes a site: either the move's seal is refused, or the
-        // site's release waits for the move to end.
+        // A further cell does not check for a move before it deletes a site. If a move is in progress, either the cell
+        // refuses to seal the site, or the release of the deleted site waits for the move to end.
         if self.is_gate_in_use(cell, site) || (cell == FIRST && self.move_under_way(site).is_some()) {
             return;
         }

@@ -27,7 +27,7 @@ fn pairs_of_ids() -> [[TwinId; IDS]; 2] {
 
 fn random_step(model: &Model, rng: &mut SeededRng) -> Step {
     let mut below = |bound: usize| rng.below(bound as u64) as usize;
-    // One id gets most commands, so that they conflict.
+    // Most commands target the same twin id, so that they conflict.
     let (cell, site, id) = (below(CELLS), below(SITES), usize::from(below(4) == 0));
     // Favour later requests, so that they overtake earlier requests, some of which then stay pending for a long time.
     let request = below(model.requests.len()).max(below(model.requests.len()));

@@ -60,7 +60,8 @@ impl World {
             Ask::Open { .. } => match MarkRow::begin_opening(cell.mark, number) {
                 Ok(Some(row)) => {
                     cell.mark = Some(row);
-                    // The cell's leader may fail between the two commits that open the site, so stop after the first.
+                    // Opening a site takes two commits. Stop after the first, since the cell's leader may fail between
+                    // them.
                     return false;
                 }
                 Ok(None) => MarkRow::open(cell.mark, number),

@@ -27,8 +27,8 @@ struct Served<'a> {
     at: usize,
     inbox: Inbox,
     activation: Option<Activation<'a>>,
-    /// The sequence number of the last mailbox item that precedes all calls that arrived after the claim. `None` if no
-    /// such call waits.
+    /// The mailbox's latest sequence number when the oldest call outside the claim arrived. Later items must wait for
+    /// that call. `None` if no such call is waiting.
     later_call: Option<u64>,
     used_keys: Vec<IdempotencyKey>,
 }
@@ -126,7 +126,7 @@ impl<'a> Round<'a> {
         let code = leader.code_of(behaviour).await.map_err(|_| Next::After(RETRY_PAUSE))?;
         let offender = (snapshot.site.clone(), code.sha256());
         if let Some(suspension) = leader.runtime.behaviours.overruns.suspension(&offender, Instant::now()) {
-            // Check again before the suspension ends, in case the code is replaced.
+            // Serve the twin again before the suspension ends, in case the code has been replaced by then.
             return Err(Next::After(suspension.min(RUNNER_RETRY_PAUSE)));
         }
         let now = leader.cell.clock().wall();
@@ -169,7 +169,8 @@ impl<'a> Round<'a> {
         matches!(exports_turn, Ok(false))
     }
 
-    /// Finds the oldest cause for which the code must run. Earlier items are discarded, and earlier calls are answered.
+    /// Finds the twin's oldest cause that needs the code to run. Older causes do not need the code: their items are
+    /// discarded, and their calls are answered here.
     fn next_cause(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>) -> Result<BehaviourCause, Next> {
         while !(self.is_over() || twin.inbox.items.is_empty() && claimed.calls.is_empty()) {
             let Inbox { epoch, items, has_more, kept, .. } = &twin.inbox;

@@ -91,8 +91,8 @@ impl Lane {
         Work::Oldest {
             batch: if self.witness.is_some() { 1 } else { self.batch.unwrap_or(batch_max) },
             requests: if self.is_healthy() { requests } else { 1 },
-            // Defer the gap message while there is an accepted witness, so that one message reports all the items that
-            // are dropped on its evidence.
+            // Defer the gap message while there is an accepted witness, so that a single message reports all the
+            // rejected items that are dropped because the witness was accepted.
             with_gap: self.witness.is_none() || is_gap_failing,
             accepted: self.witness,
         }

@@ -1,9 +1,11 @@
 //! Finds a receiver's rate limit, and spaces requests to stay just below it.
 //!
 //! Without spacing, a rate limiter that allows no burst and demands a pause of a whole second would pass only one
-//! request per second. A **cycle** runs from the end of one throttling to the end of the next. A cycle's mean request
-//! interval is sustainable, while its last interval was too short. So the next cycle starts at that mean interval,
-//! approaches a value slightly above that last interval, and after a long time tries ever shorter intervals.
+//! request per second.
+//!
+//! A **cycle** runs from the end of one throttling episode to the end of the next. A cycle's mean request interval is
+//! sustainable, while its final interval was too short. So the next cycle's interval starts at that mean, approaches a
+//! value slightly above that final interval, and after a long time keeps shrinking to test for a higher limit.
 
 use std::time::Duration;
 
@@ -28,7 +30,8 @@ struct Throttling {
     since: Duration,
     /// The receiver answered 429, or sent `Retry-After`.
     is_explicit: bool,
-    /// The latest pause, which also spaces the retries. Zero once the throttling has outlasted its window.
+    /// The length of the latest pause, which is also the interval between retries. Zero once the throttling has lasted
+    /// longer than `THROTTLE_WINDOW` plus the request interval.
     pause: Duration,
     /// The next cycle's [`Cycle::first`] and [`Cycle::target`].
     first: Duration,
@@ -38,8 +41,8 @@ struct Throttling {
 #[derive(Debug)]
 struct Cycle {
     since: Duration,
-    /// The time scale on which the interval changes. The more time a throttling costs, the longer the next throttling
-    /// is postponed.
+    /// The time scale on which the interval changes. It grows with the time lost to the last throttling, so that costly
+    /// throttling recurs less often.
     unit: Duration,
     /// The interval at the start of the cycle. It then approaches `target`.
     first: Duration,
@@ -80,8 +83,8 @@ impl Pace {
             let lost = started_at.saturating_sub(since).max(THROTTLE_PAUSE_MIN);
             // Sporadic 503s must not slow the sink down for long.
             let unit = if is_explicit { lost.max(first) } else { lost / 4 };
-            // Start no cycle after a longer pause. That was an outage or the rest of a fixed rate-limit window, and
-            // spacing helps with neither.
+            // Start no cycle if the throttling lasted longer than `PACE_INTERVAL_MAX`. Such a pause was an outage or
+            // the remainder of a fixed rate-limit window, and spacing helps with neither.
             let cycle = Cycle { since: started_at, unit, first, target, accepted: 0, busy: lost };
             self.cycle = (lost <= PACE_INTERVAL_MAX).then_some(cycle);
         }
@@ -98,7 +101,8 @@ impl Pace {
         }
     }
 
-    /// Pauses all requests if the failure looks like a rate limit, and returns whether it does.
+    /// Pauses all requests if the failure looks like a rate limit, unless the throttling has already outlasted its
+    /// window. Returns true if requests were paused.
     pub(super) fn throttle(&mut self, failure: &Failure, now: Duration) -> bool {
         let window = THROTTLE_WINDOW + self.interval;
         let is_too_many = failure.kind == FailureKind::TooManyRequests;

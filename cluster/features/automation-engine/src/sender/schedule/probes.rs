@@ -6,8 +6,8 @@ use twin_backoff::Backoff;
 
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, PROBES_AT_ONCE};
 
-/// The kinds of probes, most likely to succeed first. Each kind has its own backoff, which probes of later kinds do not
-/// lengthen, so one site's failing items never delay another site.
+/// The kinds of probes, most likely to succeed first. Each kind has its own backoff, and a probe does not lengthen the
+/// backoff of the kinds listed before its own. So one site's failing items never delay another site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProbeKind {
     /// A request for a site that has no failed delivery.

@@ -27,7 +27,8 @@ pub(crate) struct Schedule {
     /// The highest position assigned in the round-robin order.
     last_place: u64,
     pace: Pace,
-    /// Set when a request fails, and cleared when the receiver accepts a request.
+    /// The backoff state while the sink is being probed. Set when a request fails, and cleared when the receiver
+    /// accepts a request.
     probes: Option<Probes>,
     /// The start of the latest accepted request.
     accepted_from: Option<Duration>,
@@ -162,7 +163,7 @@ impl Schedule {
         }
     }
 
-    /// Ends all pauses.
+    /// Ends all backoffs and resets the pacing, so that deliveries are retried at once.
     pub(crate) fn retry_now(&mut self) {
         self.probes = None;
         self.pace = Pace::default();
@@ -238,7 +239,7 @@ impl Schedule {
         let mut others: Vec<_> =
             self.due(now).filter(|(site, lane)| **site != queues[0].0 && lane.is_healthy()).collect();
         others.sort_by_key(|(_, lane)| self.rank(lane));
-        // Each site may add a gap message.
+        // Reserve one delivery per site for a possible gap message.
         let mut deliveries = queues[0].1.items + 1;
         let mut bytes = queues[0].1.bytes;
         for (site, queue) in others.into_iter().take(PAGE).filter_map(|(site, lane)| Some((site, lane.queue?))) {

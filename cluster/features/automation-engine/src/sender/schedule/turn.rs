@@ -1,4 +1,4 @@
-//! The schedule's output and input: a turn to take, and its outcome.
+//! The schedule's output (a delivery turn to run) and its input (that turn's outcome).
 
 use std::time::Duration;
 

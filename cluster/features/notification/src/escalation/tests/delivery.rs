@@ -61,7 +61,7 @@ fn a_step_is_undelivered_until_a_corrected_role_accepts_it() {
     world.raise().until(20).told(&[]).undelivered_since(&[0]).managers = vec!["anna"];
     world.until(21).told(&["20 anna open"]).undelivered_since(&[]);
     assert_eq!(world.row.as_ref().unwrap().recipients.len(), 1, "the rejected addresses are still retried");
-    // The step was accepted, so only a new member is notified.
+    // The step's message was already accepted, so only a new member of the role is notified.
     world.managers = Vec::new();
     world.until(40).told(&[]).undelivered_since(&[]).managers = vec!["ben"];
     world.until(41).told(&["40 ben open"]);

@@ -178,7 +178,7 @@ impl BatchOperation for BatchImport {
 }
 
 impl BatchImport {
-    /// The site that a twin has after its import.
+    /// Returns the site that the twin will belong to after the import.
     fn site_of(&self, twin: &TwinId, named: Option<&SiteId>) -> Result<SiteId, Refusal> {
         match named {
             Some(site) => Ok(site.clone()),
@@ -233,7 +233,7 @@ impl BatchImport {
 struct ImportedCredentials {
     /// The credentials to store, if any.
     credentials: Option<DeviceCredentials>,
-    /// Why the device will be unable to authenticate.
+    /// If the device will be unable to authenticate, the reason.
     locked_out: Option<String>,
     /// Whether one of the device's imported credentials is tied to a group credential, and so can be revoked with it.
     in_group: bool,

@@ -31,7 +31,7 @@ pub(super) struct QueuedLine {
 /// A valid item, to be sent to a cell.
 pub(super) struct CellItem {
     pub(super) twin: TwinId,
-    /// The site into which the item puts its twin, if it names one.
+    /// The twin's target site, if the item specifies a site.
     pub(super) site: Option<SiteId>,
     /// The line as the client sent it.
     pub(super) text: Box<[u8]>,
@@ -109,7 +109,7 @@ impl<J: BatchOperation> BatchIntake<J> {
     }
 }
 
-/// The problem for the line in which the request body was interrupted.
+/// Returns the error for a line that is incomplete because the request body was interrupted.
 pub(super) fn broken_body(why: &str) -> HttpProblem {
     HttpProblem::bad_request("broken-body", format!("the request body was interrupted in this line: {why}"))
 }

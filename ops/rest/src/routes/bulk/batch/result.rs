@@ -33,7 +33,8 @@ pub(crate) struct BatchDone<'a> {
     status: u16,
     /// The twin's version, as its document shows it.
     version: u64,
-    /// The version of `desired`, which the `applied` event carries once the device has applied the write.
+    /// The version of `desired` after the write. The `applied` event carries this version once the device has applied
+    /// the write.
     desired_version: u64,
     /// The twin's etag, as its document shows it.
     etag: &'a str,
@@ -50,7 +51,7 @@ pub(crate) struct BatchDone<'a> {
     /// For a device imported from another service: why it cannot authenticate with this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     locked_out: Option<&'a str>,
-    /// True if an imported key or thumbprint of the device follows a group credential.
+    /// True if an imported key or thumbprint of the device follows a group credential, and so can be revoked with it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     in_group: bool,

@@ -61,7 +61,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     taken: Vec<BatchItemAnswer>,
     lines: LineSplitter,
     form: BatchFraming,
-    /// The members already reported as ignored.
+    /// The item members that earlier results have already reported as ignored.
     ignored: BTreeSet<&'static str>,
     window: BatchWindow<J::Outcome>,
     /// Parsed items that wait to be submitted, in order: at most one chunk, plus the items being retried after `Busy`.

@@ -54,10 +54,10 @@ pub(crate) struct BatchItem {
     /// The twin's id.
     #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
     id: String,
-    /// Merged into desired; null empties it.
+    /// A merge patch of `desired`; null clears all desired properties.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
-    /// Merged into tags; null empties them.
+    /// A merge patch of `tags`; null clears all tags.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
     /// Works like the `If-Match` header: one or more etags, or `*`.

@@ -67,13 +67,14 @@ routes! {
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct DeviceReplacement {
-    /// The new device's id. Its twin must be absent, or in the old device's site.
+    /// The new device's id. Its twin must either not exist yet, or be in the old device's site.
     #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
     by: String,
-    /// Copy `tags.model` and the properties that reference content, even if one of the twins has no `tags.model`.
+    /// Treats both devices as the same model even if one twin has no `tags.model`, so that `tags.model` and the
+    /// properties that reference content are copied.
     same_model: Option<bool>,
-    /// Proceed even if an unfinished bulk change has yet to reach the old device, or the new one has desired
-    /// properties.
+    /// Proceeds even if an unfinished bulk change has yet to reach the old device, or the new device already has
+    /// desired properties.
     force: Option<bool>,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct DeviceMove {
     /// The desired properties in the new site.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
-    /// Keep the desired properties of the old site.
+    /// Keeps the desired properties that the device had in the old site.
     keep_desired: Option<bool>,
 }
 

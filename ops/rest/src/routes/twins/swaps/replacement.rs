@@ -92,8 +92,8 @@ impl Replacement {
     }
 
     /// Handles the case where this cell has neither the old twin nor its copy. The replacement may have finished before
-    /// the site moved to another cell. A retry still arrives here, because a deleted twin's id does not move with its
-    /// site.
+    /// the site moved to another cell. A retry is still routed to this cell, because a deleted twin's id does not move
+    /// with its site.
     async fn finished_elsewhere(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
         match store.read_if_elsewhere(&self.new).await? {
             Some(new) if self.replaced_incarnation(&new).is_some() => Ok(Vec::new()),

@@ -54,7 +54,7 @@ impl From<TwinDocument> for Snapshot {
 }
 
 impl Snapshot {
-    /// Whether the twin is as a gateway would create it: it has only values from templates and rules.
+    /// Returns true if the twin has only values from templates and rules, like a twin that a gateway has just created.
     pub(super) fn is_blank(&self) -> bool {
         !self.has_own_tags() && !self.has_own_desired()
     }
@@ -99,8 +99,8 @@ impl Snapshot {
     }
 }
 
-/// Access to twins, from the cell that runs a swap. A write returns `false` if its precondition failed or its twin does
-/// not exist.
+/// Access to twins from the cell that runs a swap. Write methods return `false` if the precondition failed or the twin
+/// does not exist.
 pub(super) trait TwinStore {
     /// Reads a twin of this cell.
     async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;

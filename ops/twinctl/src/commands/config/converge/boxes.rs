@@ -53,7 +53,8 @@ impl Survey<'_> {
         row.has(Field::Modbus) || matches!(self.calibrated.get(&row.id), Some(Entrance::Gateway(_)))
     }
 
-    /// Refuses a row without a box, and an offset for a device whose readings do not pass through a box.
+    /// Refuses a row that needs a box but has no box, and an offset for a device whose readings do not pass through a
+    /// box.
     fn check_box(&self, row: &DeviceRow) -> Result<(), String> {
         let site = &row.site;
         let is_box =

@@ -24,7 +24,7 @@ impl<'a> Survey<'a> {
         self.find_boxes();
         let rows = &self.target.folder.devices;
 
-        // Build two indexes of the unlisted twins: by previous id, and by inherited row.
+        // Index the twins that no row lists: by former id, and by the row that they inherited as a replacement.
         let mut moved = BTreeMap::new();
         let mut successors = BTreeMap::new();
         let mut short_names = BTreeSet::new();
@@ -55,7 +55,8 @@ impl<'a> Survey<'a> {
         self.found
     }
 
-    /// Returns the former ids of unfinished moves whose twins, if they exist, were not deferred.
+    /// Returns the former ids of unfinished moves, if the survey has not deferred twins with those ids. Such twins may
+    /// exist.
     pub(super) fn overlooked_former_ids(&self) -> Vec<TwinId> {
         let applied = self.deferred.values().map(|twin| self.resumed(twin).applied);
         let former = applied.filter(|applied| applied.is_moving.is_some()).filter_map(|applied| applied.was);
@@ -63,7 +64,8 @@ impl<'a> Survey<'a> {
         former.filter(|id| !is_listed(id) && !self.deferred.contains_key(id)).collect()
     }
 
-    /// Returns the twin's pinned values, adjusted for a replacement that an earlier stage has made.
+    /// Returns the twin's values with the last-applied hashes filled in. If an earlier stage created the twin as a
+    /// replacement, marks its move as in progress.
     fn resumed(&self, twin: &Twin) -> Values {
         let mut values = self.pinned(twin);
         if values.applied.moved_to.take().as_ref() == Some(&twin.id) {
@@ -74,8 +76,9 @@ impl<'a> Survey<'a> {
         values
     }
 
-    /// Finds the twin of a row, and plans its move if there is one. `moved` is the twin that had the row's id before a
-    /// move that the folder has since reverted. `successor` is the twin that manually replaced the row's device.
+    /// Finds the twin of a row, and plans its move if there is one. `moved` is a twin that was moved away from the
+    /// row's id, if the folder has since reverted that move. `successor` is the twin with which a user manually
+    /// replaced the row's device.
     fn follow_row(
         &mut self,
         row: &'a DeviceRow,
@@ -142,8 +145,8 @@ impl<'a> Survey<'a> {
             }
         }
 
-        // Within one site, the replace operation overwrites the new twin, so drop its planned writes. The next survey
-        // converges it.
+        // For a move within one site, the replace operation overwrites the new twin, so drop that twin's planned
+        // writes. The next survey converges the twin.
         if old.is_some_and(|old| old.site == twin.site) {
             self.found.writes.retain(|_, writes| {
                 writes.pop_if(|write| write.id == twin.id);
@@ -152,7 +155,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Returns the values with which the new twin starts.
+    /// Plans the start of a move from `old` to `new`. Returns the new twin's initial values.
     fn begin_move(&mut self, old: &Twin, new: &Twin) -> Values {
         let mut values = self.resumed(old);
         values.applied.moved_to = Some(new.id.clone());
@@ -174,7 +177,8 @@ impl<'a> Survey<'a> {
         values.applied.was = Some(old.id.clone());
         values.applied.is_moving = Some(true);
 
-        // The new store's box may have admitted the device already.
+        // A box in the destination site may have admitted the device already, so merge in the new twin's existing
+        // values.
         let own = self.pinned(new);
         InitialValues::fill(&mut values.tags, &own.tags);
         InitialValues::fill(&mut values.desired, &own.desired);
@@ -227,8 +231,8 @@ impl<'a> Survey<'a> {
         self.found.planned_tags.insert(twin.id.clone(), "null".to_owned());
     }
 
-    /// Plans a twin's deletion. It is deferred while a box of the site is offline, since a box that still polls the
-    /// device would recreate the twin.
+    /// Plans a twin's deletion. The deletion is postponed while a box of the site is offline, since a box that still
+    /// polls the device would recreate the twin.
     fn delete(&mut self, twin: &Twin, discards: Option<Discard>, why: &str) {
         self.note_leaving(twin);
         if self.archives(twin) {

@@ -123,7 +123,7 @@ pub(super) fn check_evidence(client: &Client, target: &Target<'_>, writes: &[Wri
     if sites.len() < 2 {
         return Ok(());
     } else if let Some(latest) = Latest::read(client, target)?.filter(|latest| latest.is_current) {
-        // The counts in the list of changes may be minutes old.
+        // Fetch the change itself: the counts in the list of changes may be minutes old.
         let change: Change = client.get(ApiPath::new("changes").segment(&latest.change.id)?)?.read()?;
         if is_evidence(&change.state, &change.counts.unwrap_or_default()) {
             return Ok(());
@@ -136,8 +136,8 @@ pub(super) fn check_evidence(client: &Client, target: &Target<'_>, writes: &[Wri
     Err(CommandError::ChangeStopped { change })
 }
 
-/// Returns whether the change completed and a device applied it. Completion alone may just be a timeout of the last
-/// wave.
+/// Returns whether the change completed and a device applied it. Completion alone may only mean that the last wave
+/// timed out.
 fn is_evidence(state: &str, counts: &ChangeCounts) -> bool {
     state == "completed" && counts.applied > 0
 }

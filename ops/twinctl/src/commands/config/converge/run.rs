@@ -102,7 +102,7 @@ fn note_ending_alarms(client: &Client, found: &mut Findings) -> Result<(), Comma
 }
 
 impl<'a> Convergence<'a> {
-    /// Adds the effects on twins to a plan. Also returns their planned tags.
+    /// Adds the folder's effects on twins to `plan`. Also returns the planned patch of each twin's tags.
     pub(in crate::commands::config) fn plan(
         client: &Client,
         (folder, settings): (&'a Folder, &'a Settings),
@@ -188,7 +188,7 @@ impl<'a> Convergence<'a> {
             };
 
             if stage == Stage::Deletions {
-                // Check the discards again: a deletion that was deferred for an offline box was not in the plan.
+                // Check `--discard` again: a deletion that was postponed because of an offline box was not in the plan.
                 rest.check_discards(self.allowed, "the run has stopped")?;
             } else if stage == Stage::Desired && writes.iter().any(|write| write.is_connected) {
                 rollout::run(client, output, &self.target, &writes)?;

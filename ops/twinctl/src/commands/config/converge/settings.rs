@@ -52,8 +52,8 @@ impl Settings {
         })
     }
 
-    /// The default settings for a folder that lists devices or archived sites but has no `[converge]` table: tags and
-    /// the boxes' maps converge.
+    /// The default settings for a folder that lists devices or archived sites but has no `[converge]` table. Under
+    /// these settings, only tags and the boxes' maps converge.
     pub(in crate::commands::config) fn implied(place: Place) -> Self {
         let desired = ["modbus", "mqtt", "drivers"].map(str::to_owned).into();
         let settle = crate::cli::seconds(CONVERGE_SETTLE).ok().map(|seconds| duration_text::write(seconds * 1000));

@@ -41,12 +41,12 @@ impl Summary {
             .0 += 1;
     }
 
-    /// Adds a line that is shared by all twins with this text.
+    /// Counts the twin in a line that all twins with the same `text` share.
     pub(super) fn count(&mut self, effect: Effect, twin: &TwinId, text: &str) {
         self.add(effect, twin, text, text.to_owned());
     }
 
-    /// Adds a line that names its twin.
+    /// Adds a line for this twin alone, which shows the twin's id.
     pub(super) fn name(&mut self, effect: Effect, twin: &TwinId, text: String) {
         self.add(effect, twin, twin.as_str(), text);
     }

@@ -39,7 +39,7 @@ pub(super) struct Findings {
     pub(super) writes: BTreeMap<Stage, Vec<Write>>,
     pub(super) summary: Summary,
     pub(super) problems: Problems,
-    /// The merge patch of each retagged twin, as JSON; null for a deleted one.
+    /// The merge patch for each twin whose tags change, as JSON; null for a deleted twin.
     pub(super) planned_tags: BTreeMap<TwinId, String>,
     /// The existing twins whose offsets change.
     pub(super) recalibrated: BTreeSet<TwinId>,
@@ -53,7 +53,7 @@ pub(super) struct Survey<'a> {
     pub(super) deferred: BTreeMap<TwinId, Twin>,
     /// The former ids of moved devices, initially those in the `was` column. Twins with these ids are deferred.
     pub(super) former_ids: HashSet<TwinId>,
-    /// The twin of each row that has been compared, by site and row.
+    /// The twin id for each row that has been compared, keyed by site and by the row's id.
     pub(super) listed: BTreeMap<SiteId, BTreeMap<&'a TwinId, TwinId>>,
     pub(super) boxes: BTreeMap<SiteId, Vec<TwinId>>,
     /// The twins that the plan deletes.
@@ -136,8 +136,8 @@ impl<'a> Survey<'a> {
         let mut values = twin.values.clone();
         if twin.etag.is_some() {
             let mut stored = self.target.converging(self.stored.initial_values(&twin.id, &twin.site, &values.tags));
-            // A box that was accepted again gets no maps from its templates, so missing maps do not count as removed by
-            // hand.
+            // A box that was accepted a second time gets no maps from its templates, so do not treat its missing maps
+            // as manually removed.
             if twin.is_box() && values.applied.desired.is_empty() {
                 stored.desired.retain(|name, _| values.desired.contains_key(name));
             }
@@ -146,8 +146,8 @@ impl<'a> Survey<'a> {
         values
     }
 
-    /// Plans a twin's writes, and returns its future tags. `start` holds its pinned values or, after a move, those of
-    /// its predecessor.
+    /// Plans a twin's writes, and returns its future tags. `start` holds the result of `pinned` for the twin or, after
+    /// a move, for its predecessor.
     pub(super) fn compare(&mut self, twin: &Twin, mut start: Values, row: Option<&'a DeviceRow>) -> Members {
         let target = self.target;
         let place = row.map_or(&target.settings.place, |row| &row.place);
@@ -194,7 +194,7 @@ impl<'a> Survey<'a> {
         if let Some((row, offset)) = row.zip(offset.as_ref()) {
             self.calibrated.insert(&row.id, self.entrance(twin, &stages[2].tags, offset));
         }
-        // Record the offset only in the last stage, by which time the box has it.
+        // Record the offset in `lastApplied` only in the last stage, by which time the box has received the offset.
         stages[2].applied.offset = offset;
 
         // A twin needs no hashes as long as its last applied values can be derived from the templates.
@@ -258,7 +258,7 @@ impl<'a> Survey<'a> {
         if self.target.definitions.templates_of(&twin.id, &twin.site, &initial.tags).is_empty() && !twin.is_box() {
             self.found.summary.count(Effect::Warning, &twin.id, "no template gives it values: check its name");
         }
-        // A moved device has a line of its own.
+        // Skip a moved device, which has its own line in the summary.
         if start.applied.is_moving.is_some() || twin.is_box() && initial.templates.is_empty() {
             return;
         }

@@ -112,7 +112,7 @@ pub(super) fn override_with(values: &mut Members, own: &Members) {
     }
 }
 
-/// The reason why a desired property must not converge.
+/// Returns the reason why a desired property must not converge, or `None` if it may.
 pub(super) fn why_excluded(name: &str, value: &Value) -> Option<&'static str> {
     fn has_price(name: &str, value: &Value) -> bool {
         name.to_lowercase().contains("price")

@@ -30,7 +30,7 @@ pub(in crate::commands::config) enum Stage {
     MoveEnds,
 }
 
-/// The stages that patch a twin.
+/// The stages whose writes are patches to an existing twin.
 pub(super) const PATCH_STAGES: [Stage; 3] = [Stage::Tags, Stage::Desired, Stage::TagRemovals];
 
 /// The hashes of top-level values, by name. An absent value has an empty hash.
@@ -46,13 +46,14 @@ pub(super) struct Applied {
     pub(super) row: Option<TwinId>,
     /// The device's former id.
     pub(super) was: Option<TwinId>,
-    /// Set while the twin of `was` is still to be deleted.
+    /// Set while the old twin, whose id is `was`, has yet to be deleted.
     pub(super) is_moving: Option<bool>,
     /// The new twin's id. Set on the old twin before a move.
     pub(super) moved_to: Option<TwinId>,
     pub(super) offset: Option<Members>,
-    /// Set to the twin's own id when its row is removed, which stops its box from polling it. Coverage then skips the
-    /// twin while no gateway serves it. A replacement twin has a different id, so it is not skipped.
+    /// Set to the twin's own id when its row is removed, which stops its box from polling the device. The coverage
+    /// audit then skips the twin while no gateway serves it. A replacement twin has a different id, so it is not
+    /// skipped.
     pub(super) removed: Option<TwinId>,
 }
 
@@ -115,7 +116,7 @@ pub(super) fn short(hash: Digest) -> String {
     format!("{:012x}", hash.as_ref()[..6].iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
-/// The merge patch that leads from one object to another.
+/// Returns the merge patch that turns `old` into `new`.
 pub(super) fn patch(old: &Members, new: &Members) -> Members {
     let removed = old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), Value::Null));
     let changed = new.iter().filter(|(name, value)| old.get(*name) != Some(*value)).map(|(name, value)| {
@@ -140,8 +141,8 @@ impl Values {
         }
     }
 
-    /// For each value of the `stored` templates that has no last-applied hash yet, records its hash. Must be called
-    /// before the templates change.
+    /// Records the hash of each value of the `stored` templates as last applied, unless a hash is already recorded.
+    /// Must be called before the templates change.
     pub(super) fn pin(&mut self, stored: &Self) {
         for kind in [SectionKind::Tags, SectionKind::Desired] {
             for (name, value) in stored.section(kind) {
@@ -206,7 +207,7 @@ impl Values {
         self.applied.desired.get(name) == Some(&hash(self.desired.get(name)))
     }
 
-    /// The tags as the twin stores them.
+    /// Returns the tags as the twin stores them, including `lastApplied`.
     pub(super) fn all_tags(&self) -> Members {
         let mut applied = Members::deserialize(json!(self.applied)).unwrap_or_default();
         applied.retain(|_, value| *value != Value::Null && *value != Value::empty_object());

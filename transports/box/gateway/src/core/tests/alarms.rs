@@ -274,8 +274,8 @@ proptest! {
             }
         }
         promised.extend(queued.into_iter().map(|(alarm, _)| alarm));
-        // If a crash lost the result of an attach, the device remains in conflict until the gateway hears from it
-        // again.
+        // If a crash lost the result of an attach, the device remains in conflict until the gateway hears from the
+        // device again.
         for _ in 0..2 {
             bench.settle(&mut node, 2);
             for twin in TWINS {

@@ -1,4 +1,4 @@
-//! Tests of two gateways that both hear a device, with a real twin deciding between them.
+//! Tests of two gateways that compete for one device, with a real twin deciding which gateway serves it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Counts the allocations that a report costs the gateway, from the document to the frame and its ack, excluding the
-//! commit. Nothing is timed. For instruction counts, run `valgrind --tool=callgrind` on the release build of this test.
+//! Counts the gateway's allocations per report, from the document to the frame and its ack, excluding the commit.
+//! Nothing is timed. For instruction counts, run `valgrind --tool=callgrind` on the release build of this test.
 
 use std::hint::black_box;
 

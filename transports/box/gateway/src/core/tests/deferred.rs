@@ -1,4 +1,4 @@
-//! Tests of which attaches of a new session wait for a quota.
+//! Tests of which attaches a new session defers until the node grants a quota.
 
 use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Version};

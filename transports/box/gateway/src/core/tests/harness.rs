@@ -279,7 +279,7 @@ pub(super) struct NaiveNode {
     twins: HashMap<TwinId, NaiveTwin>,
     /// Selects the messages that the node refuses without changing its state.
     pub(super) refuse: Option<Refuse>,
-    /// Selects, by twin id, the devices that the node refuses entirely.
+    /// Selects, by twin id, the devices whose attaches and messages the node refuses.
     pub(super) refuse_device: Option<fn(&str) -> Option<Refusal>>,
     /// The messages received, keyed by their first sequence number. A retry must never change the message.
     sent: BTreeMap<(TwinId, Stay, Seq, bool), (Seq, Body)>,
@@ -309,8 +309,8 @@ impl NaiveNode {
         if stay < twin.stay {
             return Err(Refusal::Superseded);
         }
-        // An outbox sends its `Stay` values in order, so `saw` matters only if another gateway attached the device in
-        // between.
+        // An outbox attaches its `Stay` values in order, so a stale attachment number in `saw` is a conflict only if
+        // another gateway has attached the device since.
         if saw != last && twin.elsewhere {
             return Err(Refusal::Conflict { last });
         }

@@ -22,7 +22,7 @@ fn gap_alarms(sent: &[(Body, twin_core::provenance::Provenance)]) -> usize {
 #[test]
 fn a_monitored_device_keeps_its_readings_while_others_can_be_merged() {
     let mut bench = with_monitored_fridge();
-    // Devices that no node has accepted may not fill the outbox.
+    // Attach the labels first, because a device may fill the outbox only after the node has accepted it.
     for label in 0..5 {
         bench.core.attach(&TwinId::new(&format!("label-{label}")).unwrap(), bench.now).unwrap();
     }

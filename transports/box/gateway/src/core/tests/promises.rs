@@ -1,4 +1,4 @@
-//! Tests of when a durability promise is fulfilled by an ack and when by a commit, and what survives a crash in each
+//! Tests of whether an ack or a commit fulfils a durability promise, and of which messages survive a crash in each
 //! case.
 
 use std::time::Duration;

@@ -34,7 +34,7 @@ pub(super) struct World {
     queues: BTreeMap<SiteId, Queue>,
     flights: Vec<Flight>,
     pub(super) requests: usize,
-    /// The accepted items, each with its time in seconds.
+    /// The accepted items, each with the time of its acceptance in seconds.
     pub(super) accepted: Vec<(f64, String)>,
     pub(super) dropped: Vec<String>,
 }
@@ -169,7 +169,8 @@ impl World {
     }
 }
 
-/// A receiver that returns `response` for requests with a `bad` item, and accepts all other requests.
+/// A receiver that returns `response` for requests with an item whose text contains `bad`, and accepts all other
+/// requests.
 pub(super) fn failing_bad(response: Response) -> impl FnMut(f64, &str) -> Response {
     move |_, items| if items.contains("bad") { response } else { OK }
 }

@@ -8,10 +8,10 @@ use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 use super::script::{CAP_BYTES, World, run};
 use crate::core::tests::harness::Bench;
 
-/// The second power cut happens within this many disk calls, since opening the outbox makes only a few.
+/// The second power cut happens within this many disk calls, since opening the outbox makes only a few calls.
 const OPENING_CALLS: u64 = 24;
 
-/// By default, the power is cut at one in this many disk calls.
+/// By default, only every `STRIDE`th disk call is tested with a power cut.
 const STRIDE: u64 = 4;
 
 /// Cuts the power at disk call number `call` of the script, and again while the file is reopened. Returns whether the
@@ -31,7 +31,7 @@ fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool
 
     let mut chance = SeededRng(cuts.seed ^ call.rotate_left(32));
     disk.cut_at(chance.below(OPENING_CALLS), fate, chance.next());
-    // Opening may succeed before the second cut.
+    // Opening the outbox may complete before the second power cut.
     if let Ok(bench) = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true) {
         witness.opened(&bench.core);
     }

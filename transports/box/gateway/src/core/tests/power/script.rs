@@ -1,5 +1,6 @@
-//! A short script that exercises the outbox's write paths: appends online and offline, alarms, lost acks, removals and
-//! notes, refusals, ended stays, source positions, merging and compaction near the cap, a restart, and a new identity.
+//! A short script that exercises the outbox's write paths: appends online and offline, alarms, lost acks, row removals
+//! and chunk notes, refusals, the end of a `Stay`, source positions, merging and compaction near the cap, a restart,
+//! and a new outbox identity.
 
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
 }
 
 impl World {
-    /// Builds the world of a gateway whose outbox was reopened.
+    /// Creates a `World` for a gateway whose outbox was reopened.
     pub(super) fn again(bench: Bench, node: NaiveNode, mut witness: Witness) -> Self {
         witness.opened(&bench.core);
         Self { bench, node, witness, next: 1_000_000 }
@@ -82,7 +83,8 @@ impl World {
             self.row();
             self.commit(round == 1)?;
         }
-        // Some messages are acked, some are in flight, and some acks are lost. Removals wait to share a later commit.
+        // Some messages are acked, some are in flight, and some acks are lost. Row removals are deferred to a later
+        // commit.
         for round in 0..4 {
             self.online();
             self.report(TWINS[1 + round % 3], "v");
@@ -225,7 +227,7 @@ impl World {
     }
 
     fn set(&mut self, twin: &str, key: &str, value: Value) {
-        // At the cap the report is refused, which changes nothing.
+        // If the outbox is full, the report is refused, and there is nothing to record.
         if let Ok(stamped) = self.bench.report(twin, key, value) {
             self.witness.took(&self.bench.core, vec![stamped], std::mem::take(&mut self.bench.promises));
         }

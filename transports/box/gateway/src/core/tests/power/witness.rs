@@ -13,7 +13,7 @@ use crate::core::{GatewayCore, lane_of};
 use crate::outbox::dead_letters::DeadLetter;
 use crate::outbox::format::Class;
 
-/// A message's identity: its twin, class, stay and sequence number.
+/// A message's identity: its twin, class, `Stay` and sequence number.
 type Stamp = (TwinId, Class, Stay, u64);
 
 /// A record of the script's actions.
@@ -100,7 +100,7 @@ impl Witness {
     }
 
     /// Checks that **every message that was confirmed as durable** is in the outbox, on the node, or a dead letter, and
-    /// that the source's position has not gone back.
+    /// that the stored source position has not decreased.
     pub(super) fn verify(&self, bench: &Bench, node: &NaiveNode, when: &str) {
         for stamp in self.promised() {
             assert!(self.is_there(bench, node, stamp, true), "{when}: promised and lost: {stamp:?}");
