@@ -171,8 +171,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Returns whether the node has answered the device's last attach with "not registered". This includes
-    /// `TwinLink::Pending`, the state during each retry of the attach.
+    /// Returns whether the node refused the device's last attach as "not registered". Stays true while the attach is
+    /// retried (`TwinLink::Pending`).
     fn awaits_registration(&self, id: &TwinId) -> bool {
         matches!(self.gateway.refusal(id), Some(Refusal::NotFound { .. }))
             && matches!(self.gateway.link(id), TwinLink::NotRegistered | TwinLink::Pending)

@@ -25,7 +25,7 @@ pub enum Op {
     },
     /// Replaces the value at the path with an object. At the root, replaces the whole section.
     Replace {
-        /// The path of the node to replace.
+        /// The property to replace, or the root for the whole section.
         path: Path,
         /// The new object.
         value: Value,

@@ -1,4 +1,4 @@
-//! `twinctl gateway`: credentials and links of gateways.
+//! `twinctl gateway`: adds, enrols, inspects and deletes gateways, and rotates their credentials.
 
 use std::path::{Path, PathBuf};
 

@@ -177,8 +177,8 @@ impl MultiplexerDriver {
             _ => None,
         };
         let stream = boxed(stream, &self.state);
-        // If the channel's receiver is gone, the stream is dropped, which closes it. The queue has capacity for every
-        // stream that may be open.
+        // Send errors are ignored: if the receiver is gone, dropping the stream closes it. `accepting` is never full,
+        // since it has a slot for every stream that may be open.
         match awaited {
             Some(awaited) => drop(awaited.send(stream)),
             None => drop(self.accepting.try_send(stream)),

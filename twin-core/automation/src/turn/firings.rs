@@ -127,7 +127,7 @@ impl Rules<'_> {
             None => self.clear_rule_alarm(turn, rule, now),
         }
         if phase.is_active && firing.revision != rule.revision {
-            // The box started an earlier revision of the rule, which may have had different limits.
+            // The rule became active on the box under an earlier revision, whose limits may have been different.
             self.states.edit(turn)[at].limits = Some(Limits::EDITED);
         }
         Some(at)

@@ -15,8 +15,8 @@ use crate::item::{Item, ItemContent};
 use crate::limits::TURN_TRANSITIONS_MAX;
 use crate::time::SiteTime;
 
-/// A turn of an existing or just deleted twin: its inputs, its clock and its effects. The only agenda field that it
-/// holds is `alarms`, since most parts open and clear alarms.
+/// The context shared by the parts of a turn (see `Orchestrator`): its inputs, clock and effects. The twin exists or
+/// was just deleted. `Agenda::alarms` is held here, not by one part, because most parts open and clear alarms.
 pub(super) struct Turn<'t, 'h> {
     pub(super) hooked: &'t mut HookedTurn<'h>,
     pub(super) definitions: &'t Definitions,

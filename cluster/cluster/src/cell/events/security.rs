@@ -23,8 +23,8 @@ pub enum SecurityEvent {
         /// The reason that the client gave.
         how: String,
     },
-    /// A box's enrolment was refused because its invitation is invalid, its serial number is bound to another key, or
-    /// its key is revoked.
+    /// A box's enrolment was refused because its invitation is invalid, its serial number is bound to another key, its
+    /// key is revoked, or another box has replaced it.
     EnrolmentRefused {
         /// The serial number that the box claimed.
         serial: String,

@@ -52,7 +52,8 @@ record! {
         /// The change's position in the order in which changes started; `None` if it has not started, calls a method,
         /// or was started by an earlier release.
         pub(crate) order: Option<ChangeOrder> = None,
-        /// The fields by which the change's list selects twins. Set while the list's lines are stored.
+        /// The fields by which the change's list selects twins. `None` if there is no list, the list has an id column,
+        /// its upload has not ended, or its lines were deleted after the change ended.
         pub(crate) list_keys: Option<ListKeys> = None,
         /// How long the current wave's gateways have been prefetching, in milliseconds.
         pub(crate) prefetched_ms: u64 = 0,
