@@ -1,4 +1,4 @@
-//! The context of every scenario: the plan, a scratch directory, a runtime, and the collected results.
+//! The context shared by all scenarios: the plan, a scratch directory, a runtime, and the collected results.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const OTHERS_SHARE_MAX: f64 = 0.05;
 /// Share of CPU steal time above which figures count as noisy.
 const STOLEN_SHARE_MAX: f64 = 0.02;
 
-/// A run of the harness.
+/// The settings, resources and results of one benchmark run.
 pub(crate) struct BenchmarkContext {
     pub(crate) plan: BenchmarkPlan,
     pub(crate) runtime: Runtime,

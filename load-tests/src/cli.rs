@@ -135,10 +135,11 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) cells: u32,
     /// Let automatic placement move the store, by varying the store's latency to the nodes. In this mode, a partitioned
-    /// gateway can bypass its partition
+    /// gateway can still reach the nodes at their advertised addresses
     #[arg(long)]
     pub(crate) auto: bool,
-    /// In a cluster, also check that the alarms of 48 rules open and clear once, and reach a webhook in order
+    /// In a cluster, also check that each alarm of 48 rules opens and clears exactly once, and that the events reach a
+    /// webhook in order
     #[arg(long)]
     pub(crate) rules: bool,
     /// Number of kills
@@ -233,8 +234,8 @@ pub(crate) struct AllArgs {
     /// Skip the comparisons with other systems, such as Redis, NATS, etcd and mosquitto
     #[arg(long)]
     pub(crate) no_peers: bool,
-    /// Capacity, in updates per second, to assume if W1 is not run. W2 runs at fractions of it, so builds can be
-    /// compared under the same load
+    /// Capacity, in updates per second, to assume if scenario W1 is not run. W2 runs at fractions of this rate, so
+    /// builds can be compared under the same load
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) w1_per_s: Option<u32>,
     /// The two builds of twind that scenarios V1, S2 and U4 compare. Other scenarios run the second build

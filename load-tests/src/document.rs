@@ -59,7 +59,7 @@ impl ReportDocuments {
         Arc::clone(&self.values[number as usize % PREPARED])
     }
 
-    /// Returns the documents' common properties, prepared for a gateway.
+    /// Returns the properties that all documents share, as prepared `Property` handles of this gateway.
     pub(crate) fn properties(&self, gateway: &Gateway) -> Arc<Vec<Property>> {
         let Some(Value::Object(members)) = self.values.first().map(|value| &**value) else { return Arc::default() };
         // Plain names are always valid properties.

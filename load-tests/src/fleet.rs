@@ -33,7 +33,7 @@ pub(crate) struct GatewayFleet {
     _outboxes: TempDir,
 }
 
-/// How a fleet is opened.
+/// Options for opening a fleet.
 pub(crate) struct FleetOptions {
     /// The node's address.
     pub(crate) node: String,
@@ -46,7 +46,7 @@ pub(crate) struct FleetOptions {
     pub(crate) on_lan: bool,
 }
 
-/// Opens a site, registers `gateways` more gateways in it, and returns their credentials.
+/// Creates a site with open enrolment, registers `gateways` more gateways in it, and returns their credentials.
 pub(crate) fn credentials(
     rest: &NodeRestClient,
     site: &str,
@@ -64,7 +64,7 @@ pub(crate) fn credentials(
     credentials.collect()
 }
 
-/// A directory for outboxes, in memory if the machine has such a file system.
+/// Creates a temporary directory for outboxes, in `/dev/shm` if available.
 pub(crate) fn outboxes_in_memory() -> std::io::Result<TempDir> {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())
 }

@@ -1,4 +1,4 @@
-//! A fridge on a store's box, and the store rule that runs its fan while it is warm.
+//! A simulated fridge served by a store's box, and the store rule that turns the fridge's fan on while it is too warm.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub(crate) fn wait_until_ready(api: &Agent, id: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Fails unless the box shows the fan in this state.
+/// Fails unless `desired.fan` in the box's copy of the twin equals `is_on`.
 pub(crate) fn ensure_fan(api: &Agent, id: &str, is_on: bool) -> anyhow::Result<()> {
     let twin = api.twin(id)?;
     ensure!(twin["desired"]["fan"] == is_on, "{twin}");

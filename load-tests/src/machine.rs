@@ -18,7 +18,8 @@ pub(crate) struct MachineDescription {
 }
 
 impl MachineDescription {
-    /// Inspects the machine. Unavailable values are `unknown`.
+    /// Inspects the machine, and the disk that holds `data`. An unavailable value is reported as unknown, or as 0 if it
+    /// is a number.
     pub(crate) fn inspect(data: &Path) -> Self {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));

@@ -1,7 +1,7 @@
 //! The benchmark harness: measures figures alongside their baselines in the same run, and audits the system under
 //! `kill -9`.
 //!
-//! Every subcommand starts the node as a separate process, so that it can be killed, and its CPU time is counted
+//! Benchmarks and audits start the node as a separate process, so that it can be killed, and its CPU time is counted
 //! separately from the harness's.
 
 mod agent_process;

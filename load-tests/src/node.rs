@@ -26,8 +26,8 @@ pub(crate) const CHATTER: [&str; 2] = ["chatter", "quiet"];
 /// Interval between log lines during heavy logging.
 const CHATTER_INTERVAL: Duration = Duration::from_micros(500);
 
-/// Runs a node until it is killed, reads [`STOP`] or reaches the end of its standard input. The last condition keeps it
-/// from outliving its parent process.
+/// Runs a node until it is killed, reads [`STOP`] or reaches the end of its standard input. Exiting at end of input
+/// keeps the node from outliving its parent process.
 pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
     let (stop_sender, mut stop) = watch::channel(false);
     let disk = PlantedDisk::new(&args.data_dir);
@@ -114,7 +114,7 @@ fn leak(bytes_per_s: u64) {
     }
 }
 
-/// Logs at the levels of `RUST_LOG`, or only warnings by default.
+/// Starts logging to standard error, filtered by `RUST_LOG`. The default level is `warn`.
 pub(crate) fn log_to_stderr() -> anyhow::Result<Telemetry> {
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| "warn".to_owned());
     Ok(telemetry::start(&TelemetryOptions { filter, ..TelemetryOptions::default() })?)

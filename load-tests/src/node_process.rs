@@ -50,7 +50,7 @@ pub(crate) struct NodeSpec {
     pub(crate) sink_host: Option<SocketAddr>,
     /// The bug to plant in the node.
     pub(crate) plant: Option<PlantedBugArg>,
-    /// The node's `--memory`, in bytes. Releases that lack the flag ignore it.
+    /// The node's memory budget, in bytes. Passed as `TWIND_MEMORY`, which releases without `--memory` ignore.
     pub(crate) memory_bytes: Option<u64>,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct BenchmarkPlan {
     pub(crate) name: &'static str,
     /// Number of times that each pair of compared measurements (A, then B) is repeated.
     pub(crate) repeats: u32,
-    /// Duration of the load before a measurement starts.
+    /// Warm-up time, for which the load runs before a measurement starts.
     pub(crate) warm_up: Duration,
     /// Duration of one measurement of the write load.
     pub(crate) write_slice: Duration,
@@ -41,7 +41,7 @@ pub(crate) struct BenchmarkPlan {
     pub(crate) hot_per_gateway: u32,
     /// Number of registered twins during the write load, including the twins that report.
     pub(crate) registered: u64,
-    /// Twin counts of the large data directories, in ascending order.
+    /// Numbers of registered twins in the scenarios with large data directories, in ascending order.
     pub(crate) registered_large: &'static [u64],
     /// Number of grains that are activated to measure their memory.
     pub(crate) active: u64,

@@ -109,7 +109,7 @@ impl RawGatewaySession {
         }
     }
 
-    /// A new state stream of the session.
+    /// Opens a new state stream on the session.
     pub(crate) async fn state_stream(&self) -> anyhow::Result<(FrameWriter<SendStream>, FrameReader<RecvStream>)> {
         let (send, recv) = self.connection.open_bi().await?;
         let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX);

@@ -28,7 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause before a retry.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 
-/// Yields the ids of cold twins in a scattered order, so that neighbours on disk are read far apart in time.
+/// Yields the ids of cold twins in a scattered order, so that twins that are adjacent on disk are read far apart in
+/// time.
 #[derive(Debug)]
 pub(crate) struct ColdTwinIds {
     twins: u64,

@@ -67,8 +67,9 @@ impl NodeRestClient {
         &self.client
     }
 
-    /// Retries a request until the node accepts it, since a cluster may be without an active node for a while. `body`
-    /// is called with the number of earlier attempts, each of which may have taken effect.
+    /// Sends a request, and retries on transient errors for up to `INSIST_TIMEOUT`, since a cluster may be without an
+    /// active node for a while. `body` is called with the number of earlier attempts, each of which may have taken
+    /// effect.
     pub(crate) fn insist(
         &self,
         method: &Method,
@@ -79,7 +80,8 @@ impl NodeRestClient {
         let mut sent = 0;
         loop {
             let answer = self.client.send(&request(method, path, body(sent).as_ref()));
-            // Transient errors: a site is moving, no node is active, or the node failed before it responded.
+            // Transient errors: the request was throttled, a site is moving, no node is active, or the request timed
+            // out.
             let may_pass = match &answer {
                 Err(Error::Refused(problem)) => matches!(problem.status, 429 | 503 | 504),
                 Err(Error::Unreachable { cause, .. }) => *cause == Cause::Timeout,
@@ -99,7 +101,7 @@ impl NodeRestClient {
         self.insist(&Method::PUT, &format!("/api/v1/{path}"), |_| Some(body.clone())).map(drop)
     }
 
-    /// Waits until this sink's queue is empty in every cell. Fails after a timeout, or if any item was dropped.
+    /// Waits until, in every cell, this sink's queue is empty and has dropped no item. Fails after a timeout.
     pub(crate) fn until_delivered(&self, sink: &str) -> anyhow::Result<()> {
         let deadline = Instant::now() + INSIST_TIMEOUT;
         loop {

@@ -14,7 +14,8 @@ const ENDED_BY_SIGNAL: i32 = 128;
 /// Maximum number of attempts to remove a directory whose processes are still exiting.
 const REMOVALS: u32 = 20;
 
-/// The directory counts as removed once this many consecutive attempts have found it absent.
+/// The directory counts as removed once this many consecutive attempts have left it absent and found no running child
+/// process.
 const ABSENT_TIMES: u32 = 3;
 /// Set when a signal has arrived and the signal-handling thread is terminating the program.
 static IS_ENDING: AtomicBool = AtomicBool::new(false);
@@ -84,7 +85,7 @@ fn remove_on_signal(path: PathBuf) -> anyhow::Result<()> {
 
         let mut absent = 0;
         for _ in 0..REMOVALS {
-            // A child that is still starting would create its data directory again.
+            // Kill the children first, since a child that is still starting would create its data directory again.
             let had_children = kill_children();
             absent = match std::fs::remove_dir_all(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => 0,

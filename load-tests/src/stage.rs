@@ -74,7 +74,7 @@ impl NodeWithFleet {
         self.node()
     }
 
-    /// Checks that nothing was refused, then stops everything.
+    /// Checks that no message was permanently refused, then stops the gateways and the node.
     pub(crate) fn end(mut self, bench: &BenchmarkContext) -> anyhow::Result<()> {
         self.fleet.check()?;
         bench.runtime.block_on(self.fleet.shutdown());

@@ -101,7 +101,8 @@ impl ThinGateways {
         std::mem::take(&mut self.sessions)
     }
 
-    /// Sends heartbeats as gateways do, spread over the interval, until dropped.
+    /// Sends heartbeats as gateways do, spread over the heartbeat interval. Runs until the future is dropped or a
+    /// connection is lost.
     pub(crate) async fn beat(&self) -> anyhow::Result<()> {
         let pause = HEARTBEAT_INTERVAL / (self.sessions.len().max(1) as u32).div_ceil(10);
         for number in 1.. {

@@ -118,8 +118,8 @@ async fn attach(
             twin: twin.clone(),
             stay: STAY,
             saw: AttachmentNo::default(),
-            // Present the version of `desired` that a new twin has as already known, so that the gateway starts up to
-            // date, like a long-running gateway.
+            // Claim to know version 1 of `desired`, which a new twin has, so that the gateway starts up to date, like a
+            // long-running gateway.
             knows: Version::new(1),
         };
         control

@@ -4,7 +4,7 @@
 /// A fuzz target, which accepts arbitrary bytes.
 pub type Body = fn(&[u8]);
 
-/// The target that `FUZZ_TARGET` names.
+/// Returns the target named by the environment variable `FUZZ_TARGET`.
 pub fn chosen(targets: &[(&str, Body)]) -> Body {
     let name = std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET names a target");
     let target = targets.iter().find(|(target, _)| *target == name);

@@ -1,4 +1,4 @@
-//! Runs blocking reads off the runtime's threads.
+//! Runs blocking reads on tokio's blocking pool, so that they do not stall async tasks.
 
 use std::any::Any;
 

@@ -46,8 +46,8 @@ pub const SITE_SIZE_LIFE: Duration = Duration::from_secs(300);
 /// Maximum number of twins that a cell scans to count its sites' twins for one load report to the controller. Once the
 /// limit is reached, no further site is counted. Scanning this many twins takes a fraction of the report's timeout.
 pub const SITE_SIZE_ROWS_MAX: u64 = 200_000;
-/// Maximum number of sites that a cell offers for a move in one report to the controller: twice the number of sites in
-/// a full cell.
+/// Maximum number of sites that a cell lists as candidates for a move in one load report to the controller: twice the
+/// number of sites in a full cell.
 pub const MOVABLE_SITES_MAX: usize = 1000;
 /// Retry delay for requests to a cell that is being recovered, and for a failed recovery. Longer than it takes to copy
 /// a small cell.
@@ -101,7 +101,7 @@ pub const PLACING_COUNT_LIFE: Duration = Duration::from_secs(5);
 /// Timeout for a site move that makes no progress. The move is then cancelled, unless it is past the point at which it
 /// can be cancelled.
 pub const MOVE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Lifetime of a hold, which blocks site moves, unless the hold is renewed. Limits how long moves stay blocked if the
+/// Lifetime of a hold (a lease that blocks site moves) that is not renewed. Limits how long moves stay blocked if the
 /// hold's owner dies.
 pub const SITE_HOLD_LIFE: Duration = Duration::from_secs(30);
 /// How long the old cell keeps a moved site's rows while some replicas of the new cell lack them. The wait is bounded
@@ -136,7 +136,7 @@ pub const DEVICE_LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of twin ids claimed in one request. This many claims form a log entry of the usual size.
 pub const CLAIMS_AT_ONCE_MAX: usize = 256;
 /// Maximum number of a cell's commands that may wait for claims on their twin ids. Further commands that would have to
-/// wait are refused as busy. Each waiting command is a request, or the first attach of a device.
+/// wait are refused as busy. Each waiting command comes from a client's request, or from the first attach of a device.
 pub const CLAIMS_WAITING_MAX: usize = 10_000;
 /// Maximum number of voters; a smaller cluster has fewer. Three voters tolerate the loss of one, and more would slow
 /// down every write.
@@ -234,13 +234,13 @@ pub const COPY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without a response from a leader after which a standby assumes that forwarded requests would fail too. The
 /// leader's responses are normally at most 2 s apart, including the replica's time to catch up.
 pub const LEADER_SILENT_MAX: Duration = Duration::from_secs(4);
-/// Retry delay when a budget is exhausted.
+/// Retry delay for a request that is refused as busy, for example because an admission budget is exhausted.
 pub const RETRY_BUSY_MS: u64 = 50;
 /// Maximum number of attempts by a transaction to lock its grains, [`GRAIN_POLL_INTERVAL`] apart. Together the attempts
 /// take at least half a second, while a turn holds a grain's lock for microseconds.
 pub const TRANSACTION_TRIES_MAX: u32 = 500;
 /// Maximum number of times that a transaction loads its twins. Loaded twins are evicted again only if their site is
-/// moving or the grain table is full.
+/// moving or the grains' memory budget is exhausted.
 pub const TRANSACTION_LOADS_MAX: u32 = 3;
 /// Shards of the grain table, each with its own lock. Far more than there are cores, so that threads rarely contend.
 pub const GRAIN_SHARDS: usize = 64;
@@ -249,8 +249,8 @@ pub const EVICTION_CANDIDATES: usize = 16;
 /// Maximum number of grains evicted to make room for one twin being loaded. That twin may be several times as large as
 /// an evicted grain.
 pub const EVICTIONS_PER_LOAD_MAX: usize = 4;
-/// Under memory pressure, one grain is kept per this many packed twins, so that the busiest twins still run their turns
-/// inline.
+/// Under memory pressure, one grain is kept per this many packed twins, so that the busiest twins need not be unpacked
+/// for every turn.
 pub const PACKED_TWINS_PER_GRAIN: usize = 128;
 /// Maximum number of packed twins evicted in one step when a cell trims its memory. A step takes about a millisecond,
 /// and no log entry is applied during it.
@@ -297,7 +297,8 @@ pub const KEPT_EVENTS_COUNTED_BYTES: u64 = 1024 * 1024;
 pub const KEPT_EVENTS_DELETED_MAX: usize = 8192;
 /// Batch size, in bytes, for reading stored events in order to count or delete them.
 pub const KEPT_EVENTS_READ_BYTES: usize = 1024 * 1024;
-/// Approximate size of a page of stored events that is replayed to an observer: one or two chunks of its stream.
+/// Approximate size, in bytes, of a page of stored events that is replayed to an observer: one or two chunks of the
+/// observer's event stream.
 pub const REPLAY_PAGE_BYTES: usize = 64 * 1024;
 /// Maximum number of stored events in a page that is replayed to an observer.
 pub const REPLAY_PAGE_EVENTS: usize = 256;
@@ -405,7 +406,8 @@ pub const KEY_END_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay while a site's gate is closed: about the duration of one commit. A closed gate keeps new twins and
 /// gateways out of the site.
 pub const RETRY_GATE_MS: u64 = 50;
-/// Maximum number of twins deleted concurrently while their site is being deleted: the size of one chunk of a batch.
+/// Maximum number of twins deleted concurrently when a site, or a removed gateway's twins, are being deleted. Equal to
+/// the number of items that a batch request submits at a time.
 pub const REMOVAL_TWINS_AT_ONCE_MAX: usize = 64;
 /// Maximum number of twins counted for the error that says a site is not empty.
 pub const SITE_TWINS_COUNTED_MAX: usize = 1000;
@@ -503,6 +505,6 @@ pub(crate) const GROUP_COUNT_TWINS_PER_PAGE: usize = 4096;
 pub(crate) const GROUP_COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum age of the cached count of a cell's gateways. Opening a session refreshes an older count.
 pub(crate) const GATEWAY_COUNT_AGE_MAX: Duration = Duration::from_secs(10);
-/// Upper bound on the count of a cell's gateways. A higher count would change neither the spread of reconnects nor the
-/// sessions' credit.
+/// Upper bound on the count of a cell's gateways. A higher count would change neither the period over which reconnects
+/// are spread nor the sessions' flow-control credit.
 pub(crate) const GATEWAY_COUNT_MAX: u64 = 12_500;

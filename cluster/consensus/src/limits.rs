@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Size threshold for batching: no further proposal is added to a Raft entry once its rows exceed this total size.
-/// Larger entries would delay their first command; with smaller entries, callers would wait for the log while CPU cores
-/// are idle.
+/// Size limit for batching: a proposal is not added to a non-empty Raft entry if the entry's rows would then exceed
+/// this total size. Larger entries would delay their first command; with smaller entries, callers would wait for the
+/// log while CPU cores are idle.
 pub const ENTRY_FILL_BYTES: u64 = 256 * 1024;
 /// A Raft entry accepts no further proposal once it has this many rows. The byte limit alone is not enough, because
 /// deletes are small.
@@ -75,8 +75,8 @@ pub const FOREIGN_NODE_TTL: Duration = Duration::from_secs(15);
 /// Maximum number of remembered addresses from which nodes of another cluster have connected. No cluster has more nodes
 /// than this.
 pub const FOREIGN_CALLERS_MAX: usize = 16;
-/// First backoff before entries are sent again to a replica whose disk was rolled back. The replica announces itself
-/// when it rejoins.
+/// Initial backoff before replication is retried to a replica whose disk was rolled back. The backoff does not delay
+/// that node's return, since the node rejoins as a new replica.
 pub const ROLLED_BACK_BACKOFF_MIN: Duration = Duration::from_millis(200);
 /// Longest backoff before entries are sent again to a rolled-back replica. The backoff doubles each time.
 pub const ROLLED_BACK_BACKOFF_MAX: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use crate::limits::CODE_BYTES_MAX;
 /// The language of [`Code`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
-    /// A script, run by QuickJS.
+    /// A script or ES module, run by QuickJS.
     JavaScript,
     /// A WebAssembly module in the binary format, run by wasmi.
     Wasm,

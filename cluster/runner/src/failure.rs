@@ -26,7 +26,8 @@ pub enum FailureKind {
     Invalid,
     /// An exception, trap, abort or stack overflow, or output that is not JSON or is too large.
     Exception,
-    /// The turn exceeded [`TURN_CPU_MAX`](crate::limits::TURN_CPU_MAX).
+    /// The turn exceeded [`TURN_CPU_MAX`](crate::limits::TURN_CPU_MAX), or loading the code exceeded its CPU time
+    /// limit.
     Deadline,
     /// The turn exceeded [`MEMORY_BYTES_MAX`].
     Memory,

@@ -26,10 +26,10 @@ pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
 /// this time, the failure has a line number and the child survives.
 pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_millis(30);
 
-/// Maximum CPU time to validate and compile code, once per child. Sized for the largest code in a debug build.
+/// Maximum CPU time to validate and compile code when a child loads it. Sized for the largest code in a debug build.
 pub(crate) const COMPILE_CPU_MAX: Duration = Duration::from_secs(5);
 
-/// Maximum CPU time to compile an ES module and run its top level, once per child. Sized for a bundle with a few
+/// Maximum CPU time to compile an ES module and run its top level when a child loads it. Sized for a bundle with a few
 /// libraries on a small box.
 pub(crate) const MODULE_START_CPU_MAX: Duration = Duration::from_secs(2);
 

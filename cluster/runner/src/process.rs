@@ -83,7 +83,7 @@ impl Process {
         false
     }
 
-    /// The process id, until the child has been reaped.
+    /// The child's process id; `None` once the child has been reaped, or if the runner is a thread.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.as_ref()?.id()
     }

@@ -29,7 +29,8 @@ pub(crate) const BATCH: u8 = 7;
 /// Reply: the batch has ended. Any remaining turns were not run.
 pub(crate) const END: u8 = 8;
 
-/// The protocol version. Must change with the protocol, because an embedder's child may be from another release.
+/// The protocol version. Must change with the protocol, because a program that embeds this crate may start a child from
+/// another release.
 pub(crate) const VERSION: &[u8] = b"twin-runner 4\n";
 
 /// The output of [`LOAD`] for an ES module.

@@ -22,8 +22,8 @@ pub(super) struct KillPlan {
     pub(super) pause_ms_max: u64,
 }
 
-/// Recovery times, in seconds from a kill until every sender had a new acknowledgement. A field is `None` if there was
-/// no kill of that kind.
+/// Recovery times, in seconds from a kill until every sender had a new acknowledgement. A field is `None` if no
+/// recovery from that kind of kill was measured.
 #[derive(Debug)]
 pub(super) struct Recoveries {
     pub(super) of_gateway: Option<MedianWithRange>,

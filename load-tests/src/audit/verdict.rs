@@ -28,7 +28,8 @@ pub(super) enum FaultResults {
 }
 
 impl AuditVerdict {
-    /// Returns whether all invariants held. An audit without observations proves nothing, and is not clean.
+    /// Returns true if all invariants held and the doctor made no wrong diagnosis. An audit without observations proves
+    /// nothing, and is not clean.
     pub(super) fn is_clean(&self) -> bool {
         let has_wrong_doctor = matches!(&self.faults, FaultResults::Cluster(cluster) if cluster.doctor.wrong > 0);
         self.report.violations.sum() == 0 && !has_wrong_doctor && self.saw_enough()

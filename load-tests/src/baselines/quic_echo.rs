@@ -16,7 +16,7 @@ use crate::measure::{
     closed_loop, open_loop,
 };
 
-/// Number of frames in flight per connection, matching a gateway's batches.
+/// Number of frames in flight per connection. Matches the number of batches that a gateway keeps in flight.
 const WINDOW: usize = 8;
 
 /// The hidden subcommand: echoes until its standard input ends. Its certificates go into `dir`.
@@ -38,7 +38,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
 async fn echo_all(server: Endpoint) {
     while let Some(incoming) = server.accept().await {
         tokio::spawn(async move {
-            // A broken connection ends its echo. The client reports the error.
+            // If a connection breaks, its echo task ends silently. The client reports the error.
             if let Ok(connection) = incoming.await
                 && let Ok((mut send, mut recv)) = connection.accept_bi().await
             {

@@ -38,7 +38,8 @@ pub(super) struct Crowd {
     _outboxes: tempfile::TempDir,
 }
 
-/// Measurements of the crowd's reconnection after one failure. Times and CPU times are seconds since the failure.
+/// Measurements of the crowd's reconnection after one failure. Elapsed and CPU times are in seconds, counted from the
+/// failure.
 pub(super) struct CrowdReturn {
     acked_s: f64,
     acked_cpu_s: f64,

@@ -24,7 +24,7 @@ pub(super) const PER_SITE: u32 = 10;
 pub(super) const SAMPLES: u32 = 20;
 /// The name of the alarm that some gateways raise while the others reconnect.
 pub(super) const ALARM: &str = "crowd";
-/// Interval between two of the crowd's alarms.
+/// Interval between consecutive alarms raised by the crowd.
 const ALARM_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -153,8 +153,8 @@ impl CrowdGateway {
         Ok(raised.elapsed().as_secs_f64())
     }
 
-    /// Sets the last device's desired price as soon as a new session is open. Returns when the session opened and when
-    /// the price arrived.
+    /// Sets the last device's desired price as soon as a new session is open. Returns the times at which the session
+    /// opened and the price arrived.
     async fn price(self, rest: NodeRestClient, round: u32) -> anyhow::Result<(Instant, Instant)> {
         let lost = self.gateway.status().counters.sessions;
         while self.gateway.status().counters.sessions == lost {

@@ -1,4 +1,5 @@
-//! The subcommand `join`: a third node joins a cluster with many twins under half load.
+//! The subcommand `join`: measures how long a third node takes to join a cluster that has many twins and runs at half
+//! capacity.
 
 use std::time::{Duration, Instant};
 

@@ -22,7 +22,8 @@ use crate::measure::LatencyHistogram;
 
 /// Interval between a gateway's reports.
 const TICK: Duration = Duration::from_millis(20);
-/// Number of unacked calls per gateway at which the cluster counts as overloaded. Equals several minutes of calls.
+/// Number of unacked calls per gateway at which the cluster counts as overloaded. A gateway takes several minutes to
+/// make this many calls.
 const UNDER_WAY_MAX: usize = 15_000;
 /// Interval between checks for acks.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -34,7 +35,7 @@ struct AckedCall {
     acked: Instant,
 }
 
-/// The calls of each gateway that were acked, in the order of their acks.
+/// The acked calls of each gateway, in the order of their acks.
 #[derive(Debug)]
 pub(crate) struct AckedCalls(Vec<Mutex<Vec<AckedCall>>>);
 
@@ -97,7 +98,7 @@ impl SteadyLoad {
         }
     }
 
-    /// Stops reporting and waits for the last acks. Returns all calls, and each gateway's report count.
+    /// Stops reporting and waits for the last acks. Returns the acked calls, and each gateway's report count.
     pub(crate) fn end(mut self) -> anyhow::Result<(Arc<AckedCalls>, Vec<u64>)> {
         let _ = self.stop.send(true);
         let mut reports = vec![0; self.calls.0.len()];

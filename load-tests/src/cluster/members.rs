@@ -1,4 +1,4 @@
-//! Runs a cluster of three node processes, connected by simulated links that can be cut.
+//! Runs a cluster of node processes, three by default, optionally connected by simulated links that can be cut.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -156,7 +156,7 @@ impl ClusterNodes {
         Ok(())
     }
 
-    /// Polls the nodes' view of the cluster until it is `good`, and returns it.
+    /// Polls each node's view of the cluster until one view satisfies `good`, and returns that view.
     fn nodes(&self, what: &str, good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
         self.nodes_but(None, what, good)
     }
@@ -199,7 +199,7 @@ impl ClusterNodes {
             .map(drop)
     }
 
-    /// The index of the active node.
+    /// Waits until a node is active, and returns its index.
     pub(crate) fn active(&self) -> anyhow::Result<usize> {
         let position = |nodes: &Value| (0..self.specs.len()).find(|at| nodes["active"] == name(*at));
         let nodes = self.nodes("an active node", |nodes| position(nodes).is_some())?;

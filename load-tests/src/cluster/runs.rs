@@ -1,4 +1,4 @@
-//! Figures of repeated events, such as takeovers.
+//! Figures of a measurement that is repeated, such as the duration of a failover.
 
 use crate::measure::{MedianWithRange, quantile};
 use crate::output::{FigureTarget, MeasuredFigure};
@@ -11,8 +11,8 @@ pub(super) struct RepeatedRunFigures {
 }
 
 impl RepeatedRunFigures {
-    /// Returns two figures: the median with its range, and the p90. A note gives the result without the repetitions in
-    /// which the machine stalled.
+    /// Returns two figures: the median with its range, and the p90. If the machine stalled in any repetition, a note
+    /// gives the result without those repetitions.
     pub(super) fn figures(
         &self,
         name: &str,

@@ -47,7 +47,7 @@ impl ReportingStore {
         Self::of_fleet(bench, SITE, fleet, per_s)
     }
 
-    /// Starts the load on the fleet of any site, and waits until each gateway has had an ack.
+    /// Starts the load on `fleet`, which belongs to `site`, and waits until each gateway has had an ack.
     pub(super) fn of_fleet(
         bench: &BenchmarkContext,
         site: &str,
@@ -121,7 +121,7 @@ pub(super) fn gateways(
 }
 
 /// Returns the counts of one gateway's lost and duplicated reports, derived from its twins' versions. A version starts
-/// at 1 and rises by 1 with each change, and the devices reported in turn.
+/// at 1 and rises by 1 with each change, and the reports went to the devices round-robin.
 fn effects<'a>(
     devices: impl ExactSizeIterator<Item = &'a str>,
     reports: u64,

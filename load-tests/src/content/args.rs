@@ -110,7 +110,7 @@ pub(crate) struct ContentGatewayArgs {
     pub(super) credentials: PathBuf,
     #[arg(long)]
     pub(super) state_dir: PathBuf,
-    /// The address of the content server
+    /// The address on which the gateway serves content to its devices
     #[arg(long)]
     pub(super) listen: SocketAddr,
     /// The twins to attach

@@ -41,8 +41,8 @@ pub(super) fn wrong_bytes_figure(case: &'static str, name: &str, wrong_bytes: u6
     MeasuredFigure::once(case, name, "", wrong_bytes as f64).target(FigureTarget::AtMost(0.0))
 }
 
-/// Downloads a file while the gateway is still fetching it, resuming after each interruption. Returns the number of
-/// wrong bytes.
+/// Downloads a file from a gateway that may still be fetching it, resuming after each interruption. Returns the number
+/// of wrong bytes.
 pub(super) fn download(gateway: SocketAddr, file: &SourceFile, deadline: Instant) -> anyhow::Result<u64> {
     let mut download = Download { gateway, file, deadline, offset: 0, wrong_bytes: 0 };
     let what = format!("{} from the gateway at {gateway}", file.name);

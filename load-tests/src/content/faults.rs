@@ -1,7 +1,7 @@
 //! The case `faults`: measures the extra bytes that cross the store's link when a fault interrupts a transfer.
 //!
-//! A node's byte counter restarts with each leader, so the bytes are counted on the link itself. The extra bytes are
-//! those beyond an undisturbed transfer of the same size, and include headers, handshakes and polls.
+//! A node's byte counter is reset when the leader changes, so the bytes are counted on the link itself. The extra bytes
+//! are those beyond an undisturbed transfer of the same size, and include headers, handshakes and polls.
 
 use std::iter::repeat_n;
 use std::time::{Duration, Instant};

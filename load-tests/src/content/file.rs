@@ -58,7 +58,7 @@ impl SourceFile {
         format!("content/{}", self.id)
     }
 
-    /// The file's route on a node.
+    /// The file's path in the REST API.
     pub(super) fn route(&self) -> ApiPath {
         ApiPath::root(&format!("api/v1/content/{}", self.id))
     }

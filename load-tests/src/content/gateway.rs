@@ -24,13 +24,14 @@ pub(super) struct CachingGateway {
     pub(super) twins: Vec<TwinId>,
     /// The address of the content server.
     pub(super) address: SocketAddr,
-    /// The latest `desired.price` of any of its twins.
+    /// The latest `desired.price` received for any of the gateway's twins.
     pub(super) price: watch::Receiver<u64>,
     runtime: Handle,
 }
 
 impl CachingGateway {
-    /// Opens the gateway, attaches its twins, and fetches the contents that their desired state refers to.
+    /// Opens the gateway and attaches its twins. A background task fetches the contents that their desired state refers
+    /// to.
     pub(super) fn open(runtime: &Handle, args: &ContentGatewayArgs) -> anyhow::Result<Self> {
         let _runtime = runtime.enter();
         let credentials = Credentials::load(&args.credentials).context("the gateway's credentials")?;

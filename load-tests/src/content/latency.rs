@@ -1,5 +1,5 @@
 //! The case `latency`: measures the latency of alarms and prices in three situations: on an idle link, while each
-//! gateway downloads a different file, and during the same number of curl downloads.
+//! gateway downloads a different file, and while curl downloads the same files instead.
 
 use std::iter::repeat_n;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use crate::stage::SITE;
 pub(super) const CASE: &str = "latency";
 /// Interval between two alarms, and between two prices. Chosen not to be a divisor of the gateways' poll interval.
 const PROBE_INTERVAL: Duration = Duration::from_millis(93);
-/// Target for the increase of the p99 latency during downloads over that on an idle link, in milliseconds.
+/// Target for how much the p99 latency during downloads may exceed the p99 on an idle link, in milliseconds.
 const P99_EXTRA_MS_MAX: f64 = 150.0;
 /// Target for the percentage of the link's capacity that carries content.
 const CONTENT_PERCENT_MIN: f64 = 85.0;

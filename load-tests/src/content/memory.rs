@@ -1,6 +1,8 @@
-//! The case `memory`: a large file is uploaded to a node, fetched by a gateway and read by a device.
+//! The case `memory`: measures memory growth while a large file is uploaded to a node, fetched by a gateway and read by
+//! a device.
 //!
-//! The link is not rate-limited: 1 GiB would take 48 minutes over a store's link, and a higher rate fills buffers more.
+//! The link is not rate-limited: 1 GiB would take 48 minutes over a store's link, and a higher rate puts more pressure
+//! on buffers.
 
 use std::time::{Duration, Instant};
 

@@ -52,7 +52,7 @@ impl Nginx {
         Ok(Some(Self { origin, proxy, curl, _process: process }))
     }
 
-    /// Starts one curl for each list of files, which it downloads from `server`.
+    /// Starts one curl process per list, which downloads that list's files from `server`.
     pub(super) fn curls(
         &self,
         server: SocketAddr,

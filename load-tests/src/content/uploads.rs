@@ -76,7 +76,8 @@ fn upload_with_kills(
         SourceFile::generate(dir, attempted, args.upload_bytes)
     };
 
-    // The first upload is slower because it also enables the cluster feature, so take the fastest upload as typical.
+    // The first upload is slower because it also enables the cluster's content feature, so take the fastest upload as
+    // typical.
     let mut typical = Duration::MAX;
     for rest in &rests {
         let file = generate()?;

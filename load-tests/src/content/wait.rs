@@ -10,8 +10,8 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Retries until an attempt succeeds. After the timeout, the error names `what` was awaited and the last attempt's
-/// error.
+/// Retries until an attempt succeeds. On timeout, returns the last attempt's error, with context that names the awaited
+/// condition `what`.
 pub(super) fn until<T>(
     what: &str,
     timeout: Duration,

@@ -29,8 +29,8 @@ pub(crate) struct LinkLimits {
 }
 
 impl LinkLimits {
-    /// Returns when a packet enqueued at `now` finishes being sent and when it arrives, or `None` if the queue is full
-    /// and drops the packet.
+    /// Returns the times at which a packet enqueued at `now` is fully sent and at which it arrives, or `None` if the
+    /// packet is dropped because the queue is full.
     pub(super) fn carry(self, free_at: Instant, now: Instant, bytes: u64) -> Option<(Instant, Instant)> {
         let begins = free_at.max(now);
         let sent = begins + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s);

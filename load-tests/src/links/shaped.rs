@@ -90,7 +90,7 @@ impl ShapedLine {
         self.down.link.counts.bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes that TCP servers have sent towards the store so far.
+    /// Returns the payload bytes that TCP servers have sent towards the store so far.
     pub(crate) fn tcp_payload_bytes(&self) -> u64 {
         self.down.tcp_payload_bytes.load(Ordering::Relaxed)
     }

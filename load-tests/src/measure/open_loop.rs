@@ -41,7 +41,7 @@ pub(crate) struct ScheduledArrival {
     pub(crate) intended: Instant,
 }
 
-/// The handle by which operations report that they are done.
+/// A handle through which operations record their completion.
 #[derive(Clone)]
 pub(crate) struct CompletionRecorder {
     counted_from: Instant,
@@ -142,15 +142,15 @@ where
     Ok(OpenLoopMeasurement { latencies, late, arrivals: expected })
 }
 
-/// Minimum interval between arrivals at which the pacer busy-waits before each arrival. A sleep ends about 0.1 ms late,
+/// The pacer busy-waits before each arrival if arrivals are at least this far apart. A sleep ends about 0.1 ms late,
 /// which is a large part of the latency measured at low load.
 const SPINS_FROM: Duration = Duration::from_millis(2);
 /// Duration of the pacer's spin before an arrival.
 const SPIN: Duration = Duration::from_micros(200);
 /// The pacer's minimum sleep at high rates, where each lane has more than one arrival within this time. It makes the
-/// pacer dispatch arrivals in batches. On a shared machine, waking four times as often, with the resulting extra calls,
-/// cost a tenth of the measured system's CPU time. The latencies of arrivals that fall due during the sleep include the
-/// delay.
+/// pacer dispatch arrivals in batches. On a shared machine, waking four times as often caused extra calls, which cost a
+/// tenth of the measured system's CPU time. For an arrival that falls due during the sleep, the recorded latency
+/// includes this delay.
 const GATHERS: Duration = Duration::from_millis(1);
 
 fn wait(until: Instant, arrivals: ArrivalSchedule) {

@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct PeakResourceUse {
     /// Resident bytes of the node.
     pub(crate) resident_bytes: u64,
-    /// Bytes of rows that wait for a checkpoint, as a share of their budget.
+    /// Bytes of dirty rows that await a checkpoint, as a share of their budget.
     pub(crate) dirty_share: f64,
     /// Bytes of unpurged log, as a share of their budget.
     pub(crate) log_share: f64,

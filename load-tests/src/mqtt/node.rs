@@ -1,4 +1,4 @@
-//! A node with registered devices.
+//! Starts a node with an MQTT listener, and registers MQTT devices on it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) const SITE: &str = "mqtt-devices";
 /// Number of threads that register devices.
 const REGISTRARS: u32 = 8;
 
-/// The ids and keys of the node's devices, in order.
+/// The id and key of each of the node's devices.
 pub(super) type DeviceKeys = Vec<(String, String)>;
 
 /// Starts the node with an MQTT listener, and registers `devices` devices.

@@ -1,4 +1,4 @@
-//! The figures as JSON, for tools and for the next run to compare with.
+//! Writes the figures as JSON, for other tools and for comparisons between runs.
 
 use std::path::Path;
 

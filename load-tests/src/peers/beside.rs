@@ -47,8 +47,8 @@ impl ComparedPeer {
         Ok(beside)
     }
 
-    /// Runs one more repeat with each window size. `ours` lists the process ids of the Twinmesh processes that run at
-    /// the same time.
+    /// Runs one more repeat with each window size. `ours` lists the ids of the running Twinmesh processes, whose CPU
+    /// time does not count as noise.
     pub(crate) fn write(&mut self, bench: &mut BenchmarkContext, ours: &[u32]) -> anyhow::Result<()> {
         let runtime = bench.runtime.handle().clone();
         let lasting = bench.plan.baseline;

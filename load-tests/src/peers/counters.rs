@@ -12,7 +12,7 @@ use twin_node_harness::http::{Request, tcp};
 
 use super::process::{PeerProcess, find};
 
-/// The environment variable that names the folder in which `npm install` has installed the peers.
+/// The environment variable that names the directory in which the peer systems were installed with `npm install`.
 pub(crate) const FOLDER_VARIABLE: &str = "TWINMESH_NPM_PEERS";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,7 +61,7 @@ const config :Workerd.Config = (
 );
 "#;
 
-/// A running peer, whose counter `N` is at `/counter/N/add`.
+/// A running peer system. A POST to `/counter/N/add` increments its counter `N`.
 pub(crate) struct CounterPeer {
     pub(crate) addr: SocketAddr,
     /// The peer's version, and the durability guarantee of an answered call.

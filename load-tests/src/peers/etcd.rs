@@ -19,7 +19,7 @@ use crate::peers::process::PeerProcess;
 
 /// How long the members may take to agree on a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval at which the members are polled for a leader, and the timeout of each request.
+/// Interval at which the members are polled for a leader. Each poll times out after `ASK_TIMEOUT`.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -127,7 +127,7 @@ async fn finish(answer: ResponseFuture) -> anyhow::Result<()> {
     }
 }
 
-/// A gRPC message with a `PutRequest { key = 1, value = 2 }`.
+/// Encodes a `PutRequest` as a gRPC message. The key is protobuf field 1, and the value is field 2.
 fn put_request(key: &[u8], value: &[u8]) -> Bytes {
     let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
     // The header: uncompressed, with the length filled in below.

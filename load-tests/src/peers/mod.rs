@@ -1,8 +1,9 @@
 //! The peer systems: services that a user might run instead of Twinmesh, measured on the same machine in the same run.
 //!
-//! Each is a program from the system's packages, started on loopback with its own directory ([`process`]) and
-//! configured for maximum durability. The load comes from one client per gateway, each pipelining over one TCP
-//! connection ([`pipelined`]). A program that is not installed is skipped with a note.
+//! Each is an installed program, started on loopback with its own directory ([`process`]).
+//! `PeerServiceKind::durability` states what its acknowledgement of a write guarantees. The write load comes from one
+//! client per gateway, each pipelining over one TCP connection ([`pipelined`]). A program that is not installed is
+//! skipped with a note.
 
 mod beside;
 pub(crate) mod counters;

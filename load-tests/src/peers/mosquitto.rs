@@ -1,4 +1,4 @@
-//! Mosquitto: retained publishes with QoS 1, acknowledged by PUBACK. Runs either without TLS, like the other peers, or
+//! Mosquitto: retained publishes with QoS 1, acknowledged by PUBACK. Runs either without TLS, like most other peers, or
 //! with TLS, like a node's MQTT listener.
 
 use std::net::SocketAddr;

@@ -21,8 +21,8 @@ pub(crate) trait PipelinedProtocol: Send + 'static {
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<(usize, usize)>;
 }
 
-/// A pipelining client. Refills its window in one write once half of the requests are acknowledged (or all, if
-/// `whole`).
+/// A pipelining client. Refills its window in one write once half of the requests are acknowledged, or all of them if
+/// it was created with `whole` set.
 pub(crate) struct PipelinedClient<P, S = TcpStream> {
     stream: S,
     protocol: P,
@@ -34,8 +34,7 @@ pub(crate) struct PipelinedClient<P, S = TcpStream> {
 }
 
 impl<P: PipelinedProtocol> PipelinedClient<P> {
-    /// Connects, and sends the bytes of `greeting`, if any. Then waits for the number of acknowledgements that
-    /// `greeting` specifies.
+    /// Connects, sends the bytes `greeting.0`, and waits for `greeting.1` acknowledgements.
     pub(crate) async fn connect(
         addr: SocketAddr,
         protocol: P,

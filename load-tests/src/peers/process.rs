@@ -17,14 +17,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Directories with servers that are not in every user's PATH.
 const MORE_PATHS: [&str; 3] = ["/usr/sbin", "/usr/local/sbin", "/sbin"];
 
-/// A child process that does not outlive the harness, even if the harness is killed.
+/// A child process that is killed on drop. If `setpriv` is installed, it also ends when the harness is killed.
 #[derive(Debug)]
 pub(crate) struct PeerProcess {
     child: Process,
 }
 
 impl PeerProcess {
-    /// Starts the process, and waits until `addr` accepts connections. Its output goes to `log` in `dir`.
+    /// Starts the process, and waits until `addr` accepts connections. Its output goes to the file `log` in `dir`.
     pub(crate) async fn start(command: &Command, dir: &Path, addr: SocketAddr) -> anyhow::Result<Self> {
         let log = dir.join("log");
         let file = File::create(&log)?;

@@ -1,9 +1,9 @@
 //! D1: the overnight price change.
 //!
 //! One `POST /api/v1/twins:batchUpdate` writes `desired` of each twin, store by store. Each change is delivered to the
-//! twin's gateway, which reports it as applied. The measurement ends when the last of these reports is committed.
-//! Another gateway reports 200 updates a second in an open loop, before and during the change. The stores' gateways are
-//! thin sessions (see `thin_devices`) in this process, on their own threads.
+//! twin's gateway, which reports it as applied. The measurement ends when the last of these reports is committed. As
+//! background traffic, another gateway reports 200 updates a second in an open loop, before and during the change. The
+//! stores' gateways are thin sessions (see `thin_devices`) in this process, on their own threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,10 @@ const SECONDS_MAX: f64 = 60.0;
 const TWINS: u64 = 1_500_000;
 /// Maximum factor by which the background traffic's p99 latency may grow during the price change.
 const P99_TIMES_MAX: f64 = 3.0;
-/// The background traffic's rate in updates per second, and its number of devices.
+/// The background traffic's rate, in updates per second, spread over `OTHER_DEVICES` devices.
 const OTHER_PER_S: f64 = 200.0;
 const OTHER_DEVICES: u32 = 2_500;
-/// Timeout for attaching, and for the change.
+/// Timeout for all devices to attach, and for the price change to be applied.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {

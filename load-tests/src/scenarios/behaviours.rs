@@ -1,8 +1,8 @@
-//! U3: behaviours.
+//! U3: measures the throughput and latency of behaviours, and the effect of hostile code on other twins.
 //!
 //! Reports keep the mailbox filled while a script, and then a WebAssembly module, process them. Next, single reports at
-//! 200 a second measure the round trip to a change of `desired`. Last, W1's closed loop runs alone, and then alongside
-//! twins whose code loops, recurses or allocates endlessly.
+//! 200 a second measure the time from a report to the resulting change of `desired`. Last, W1's closed loop runs alone,
+//! and then alongside twins whose code loops, recurses or allocates endlessly.
 
 use std::collections::HashMap;
 use std::sync::Arc;

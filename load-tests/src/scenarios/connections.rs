@@ -41,8 +41,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut per_connection = Vec::new();
     let mut crowd = None;
     for repeat in 0..bench.plan.repeats {
-        // Measure first in the state, connected or not, in which the previous repeat left the gateways, since
-        // connecting takes longer than the measurement.
+        // Connecting takes longer than a measurement, so start each repeat with the gateways as the previous repeat
+        // left them: connected or disconnected.
         let found_them = crowd.is_some();
         for with_them in [found_them, !found_them] {
             if with_them && crowd.is_none() {

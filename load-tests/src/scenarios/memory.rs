@@ -1,15 +1,16 @@
-//! M1: memory of the node.
+//! M1: the node's memory use.
 //!
-//! Idle: an empty node after a quiet period.
+//! Idle: the resident memory of an empty node after a quiet period.
 //!
-//! Per active grain: twins are read until a fifth of the grains is active, and then until all are. The figure is the
-//! memory growth per grain between these two points, minus the document's size. Starting at a fifth excludes one-time
-//! growth of caches and buffers.
+//! Per active grain: twins are read until a fifth of the planned number of grains is active, and then until all are.
+//! The figure is the memory growth per grain between these two points, minus the document's size. Starting at a fifth
+//! excludes one-time growth of caches and buffers.
 //!
 //! With many registered twins: the resident memory before and after these grains are activated.
 //!
 //! Per inactive twin: the memory difference per twin between the freshly started nodes with the fewest and the most
-//! twins. Also the bytes per twin in the seeded state file, which is denser than a file that grew row by row.
+//! twins. M1 also reports the bytes per twin in the seeded state file, which is denser than a file that grew row by
+//! row.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The scenarios, one per file.
+//! The benchmark scenarios that the subcommand `all` runs.
 
 mod agent;
 mod batch_prices;

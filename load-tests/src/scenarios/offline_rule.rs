@@ -1,5 +1,5 @@
-//! F1: a store rule starts a warm fridge's fan, on an agent that was killed and restarted offline and with its clock
-//! set to 1970.
+//! F1: measures how long a store rule takes to start a warm fridge's fan. The agent was killed, and then restarted
+//! offline with its clock set to 1970.
 //!
 //! libfaketime sets the agent's wall clock. Without that library the clock stays correct, and the figure's name says
 //! so.

@@ -1,8 +1,8 @@
 //! U2: many reminders on three nodes.
 //!
 //! Each twin has sixteen reminders. One percent of all reminders are due within the same second, and the leader is
-//! killed just before it; the others are due in a week. A webhook records each firing with its time. Idle memory is
-//! measured on the leader after a restart, without and with the reminders.
+//! killed just before that second. The other reminders are due in a week. A webhook records each firing with its time.
+//! Idle memory is measured on the leader after a restart, without and with the reminders.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

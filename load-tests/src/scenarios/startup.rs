@@ -17,7 +17,7 @@ const CLEAN_MS_MAX: f64 = 200.0;
 /// Target for the startup time after a kill, in milliseconds. It applies to logs of up to a quarter of the log's size
 /// budget.
 const KILLED_MS_MAX: f64 = 3_000.0;
-/// A load duration longer than any measurement. A timeout ends the load just before the kill.
+/// A load duration longer than any measurement, so that the load runs until a timeout cancels it just before the kill.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {

@@ -36,7 +36,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Alternates the load between the two builds. `condition` is a part of the figures' names.
+/// Alternates the load between the two builds. `condition` describes the setup, and is inserted into the figures'
+/// names.
 fn compare(bench: &mut BenchmarkContext, stages: &[NodeWithFleet], condition: &str) -> anyhow::Result<()> {
     let mut slices = [Vec::new(), Vec::new()];
     for repeat in 0..2 * bench.plan.repeats {

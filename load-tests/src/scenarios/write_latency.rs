@@ -88,7 +88,7 @@ struct WriteLatencyFloor {
 /// The measurements of one open loop.
 struct AckLatencyRun {
     opened: OpenLoopMeasurement,
-    /// CPU time per scheduled update, in microseconds, of the node and of this process.
+    /// The node's CPU time per scheduled update, in microseconds. `gateways_us` is the same figure for this process.
     node_us: f64,
     gateways_us: f64,
 }

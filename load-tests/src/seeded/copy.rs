@@ -80,7 +80,7 @@ fn templates(db: &Database, count: u64) -> anyhow::Result<Vec<TemplateTwinRows>>
         let name = table.name().to_owned();
         // Tables of other types hold no rows of twins.
         let Ok(rows) = read.open_table(RawRowTable::new(&name)) else { continue };
-        // A table may have several rows per twin. The twins' first rows form one template, their second rows the next.
+        // A table may have several rows per twin. Template `k` consists of the `k`th row of every twin.
         let mut of_twin: Vec<Vec<(TwinIdTemplate, TwinIdTemplate)>> = vec![Vec::new(); ids.len()];
         for row in rows.iter()? {
             let (key, value) = row?;

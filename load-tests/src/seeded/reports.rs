@@ -28,7 +28,7 @@ use crate::measure::ClosedLoopClient;
 use crate::node_process::NodeSpec;
 use crate::raw_session::RawGatewaySession;
 
-/// Timeout for retrying a report that a busy node refuses.
+/// Maximum time for which a report is retried while the node refuses it as busy.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The prepared documents encoded as message bodies, and the property paths that these bodies refer to.
@@ -139,7 +139,7 @@ impl SharedStateStream {
     }
 }
 
-/// A client that reports for any twin in a closed loop.
+/// A closed-loop client that sends reports for the twins of one seeding gateway.
 pub(crate) struct SeededTwinReporter {
     uplink: Arc<SharedStateStream>,
     twins: Arc<SeededTwins>,

@@ -1,6 +1,6 @@
 //! A pseudo-random permutation that needs no table.
 
-/// Rounds of the Feistel network. Four leave no trace of the input order.
+/// Number of rounds of the Feistel network. Four rounds suffice to make the order look random.
 const ROUNDS: u64 = 4;
 
 /// A permutation of `0..len` that looks random, and is the same each time for the same seed.

@@ -108,9 +108,9 @@ impl LegitimateClients {
         Ok(now.0 >= before.0 + ANSWERS_MIN && now.1 >= before.1 + ANSWERS_MIN)
     }
 
-    /// Stops both clients, and adds their figures. Set `among` if the attackers share the second client's address. The
-    /// number of that client's disconnections then has no target, since the node may close any connection from this
-    /// address until it has read a request on it.
+    /// Stops both clients, and adds their figures. Set `among` if the attackers share the second client's source
+    /// address. The number of that client's disconnections then has no target, since the node may close any connection
+    /// from this address before it has read a request on that connection.
     pub(super) fn end(self, bench: &mut BenchmarkContext, siege: &'static str, among: bool) -> anyhow::Result<()> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let panicked = |_| anyhow!("a client panicked");

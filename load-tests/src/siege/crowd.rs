@@ -35,8 +35,9 @@ impl AttackerConnectCounter {
     }
 }
 
-/// Starts the attackers, and keeps them running for `scale.lasting` after all have connected. `over` is called at the
-/// end, while the attackers are still running.
+/// Starts the attackers. After all have connected, keeps them running for at least `scale.lasting`, and until both
+/// legitimate clients have received enough responses. `over` is called at the end, while the attackers are still
+/// running.
 pub(super) fn besieged_by<F, T>(
     scale: SiegeSize,
     clients: &LegitimateClients,

@@ -1,4 +1,4 @@
-//! Initial packets of QUIC connections, from addresses that never respond.
+//! The siege of QUIC Initial packets from addresses that never respond.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -18,7 +18,7 @@ use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Number of distinct packets, which are sent repeatedly.
 const PACKETS: usize = 1_000;
-/// Packets to send for each attacker in `--attackers`.
+/// Minimum number of packets to send per attacker, as counted by `--attackers`.
 const PACKETS_OF_AN_ATTACKER: usize = 5;
 /// Pause between two rounds of packets.
 const PAUSE: Duration = Duration::from_millis(50);

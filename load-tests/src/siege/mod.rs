@@ -11,9 +11,9 @@
 //!
 //! [`node`] is the target, [`clients`] are the authenticated clients, and [`usage`] measures the node's resources.
 //!
-//! **Invariant:** a siege ends only when all attackers have connected and both clients have received responses since,
-//! however long that takes. So the connections that the node keeps, refuses and serves do not depend on the machine's
-//! speed. CPU use and latencies do, so they are reported as figures with a target.
+//! **Invariant:** a siege continues until the attackers have connected and both clients have received responses during
+//! the attack, and fails if this times out. So the numbers of connections that the node keeps, refuses and serves do
+//! not depend on the machine's speed. CPU use and latencies do, so they are reported as figures with a target.
 
 mod clients;
 mod crowd;
@@ -37,7 +37,7 @@ const HOSTILE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// Timeout for every wait, long enough for a debug build on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// How large a siege is.
+/// The size and duration of a siege.
 #[derive(Clone, Copy, Debug)]
 struct SiegeSize {
     /// Number of attackers: concurrent connections over TCP, or total handshakes over QUIC.

@@ -86,7 +86,8 @@ pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize
     seen.tell(bench, SIEGE)
 }
 
-/// Returns the unauthenticated connections that the node holds, and the number that it has closed to make room.
+/// Returns the number of unauthenticated connections that the node holds, estimated from its open files, and the number
+/// that it has closed to make room.
 fn kept(node: &BesiegedNode, files_before: u64) -> anyhow::Result<(f64, f64)> {
     let files = open_files(node.process.pid())?.saturating_sub(files_before);
     Ok((files as f64, node.metric("twinmesh_mqtt_refused_total{reason=\"crowded\"}")?))

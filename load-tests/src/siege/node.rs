@@ -21,8 +21,8 @@ pub(super) struct BesiegedNode {
     pub(super) mqtt: Option<SocketAddr>,
     /// The CA certificate that gateways trust.
     pub(super) ca_pem: String,
-    /// The REST listener. Each legitimate request opens a new raw socket, so that it needs a handshake just as the
-    /// attackers do.
+    /// The REST listener's endpoint. Each legitimate request opens a new connection, so that it needs a handshake just
+    /// as the attackers do.
     pub(super) door: Endpoint,
     pub(super) token: String,
 }

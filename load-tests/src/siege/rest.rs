@@ -54,7 +54,8 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     seen.tell(bench, SIEGE)
 }
 
-/// Returns the unauthenticated connections that the node holds, and the number that it has closed to make room.
+/// Returns the number of unauthenticated connections that the node holds, and the number that it has closed to make
+/// room.
 pub(super) fn kept(node: &BesiegedNode) -> anyhow::Result<(f64, f64)> {
     Ok((node.metric("twinmesh_http_strangers")?, node.metric("twinmesh_http_strangers_cut_total")?))
 }

@@ -12,12 +12,12 @@ use crate::measure::{CpuTimeMeter, CpuUse};
 use crate::output::{FigureTarget, MeasuredFigure};
 
 const MB: f64 = 1e6;
-/// The most that the node's memory may grow by under any siege, in megabytes.
+/// Maximum growth of the node's memory under any siege, in megabytes.
 const GROWTH_MB_MAX: f64 = 200.0;
 /// Maximum number of cores that the node may use with all attackers connected, including its work for legitimate
 /// clients. Attackers beyond the node's connection limit must not add to its CPU use.
 const BESIEGED_CORES_MAX: f64 = 1.2;
-/// Cores that the node may use when it is idle after the siege.
+/// The node counts as idle after the siege once it uses fewer cores than this.
 const IDLE_CORES_MAX: f64 = 0.1;
 /// Target for the time until the node is idle again, in seconds.
 const IDLE_AGAIN_S_MAX: f64 = 30.0;

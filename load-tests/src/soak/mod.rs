@@ -11,11 +11,12 @@
 //!   passivate.
 //!
 //! First, [`ageing`] brings the node's files to their steady state. A [`phase`] runs a node with all these clients: a
-//! short, overloaded phase measures the capacity, and the long phase at half of it is judged. [`samples`] samples the
-//! node each second, [`used_space`] periodically measures its state file, [`trend`] judges the samples, and [`report`]
-//! shows the result.
+//! short, overloaded phase measures the capacity, and a long phase at half that rate determines the verdict.
+//! [`samples`] samples the node each second, [`used_space`] periodically measures its state file, [`trend`] checks the
+//! samples for drift, and [`report`] shows the result.
 //!
-//! **Invariant:** the judged node is freshly started, since memory left over from the capacity phase could hide a leak.
+//! **Invariant:** the long phase uses a freshly started node, since memory left over from the capacity phase could hide
+//! a leak.
 
 mod ageing;
 mod batches;

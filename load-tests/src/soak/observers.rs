@@ -45,7 +45,8 @@ async fn observe(scene: Arc<SoakContext>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a random stream path: some devices of one gateway slot, or the desired changes of the whole site.
+/// Returns a random event stream path, which selects either some devices of one gateway, or the `desired` changes of
+/// the whole site.
 fn wanted(scene: &SoakContext) -> String {
     let mut random = rand::rng();
     let prefix = scene.prefixes[random.random_range(0..scene.prefixes.len())].lock().clone();

@@ -121,7 +121,7 @@ impl SoakPeriod {
         Ok(Self { scene, samples, rate_per_s, lasted_s, acked_per_s, used, before, after, last })
     }
 
-    /// Returns the increase of a node's counter during the phase.
+    /// Returns the increase of one of the node's counters during the phase.
     pub(super) fn rise(&self, name: &str) -> f64 {
         self.after.sum(name) - self.before.sum(name)
     }

@@ -23,7 +23,7 @@ const CLIENTS: u32 = 3;
 const REQUESTS: u32 = 40;
 /// Range of the pause between two requests, in milliseconds.
 const PAUSE_MS: (u64, u64) = (5, 25);
-/// Each time a client closes its connections, it also aborts a request midway with a probability of one in this many.
+/// After one in this many rounds of `REQUESTS` requests, on average, a client also aborts a request midway.
 const BREAKS_OFF_OF: u32 = 5;
 /// Twins that a client keeps before it deletes its oldest one.
 const OWN_MAX: usize = 300;

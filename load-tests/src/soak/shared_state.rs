@@ -14,7 +14,7 @@ use crate::document::ReportDocuments;
 use crate::measure::LatencyHistogram;
 use crate::rest::NodeRestClient;
 
-/// Maximum number of unexpected events whose descriptions are kept.
+/// Maximum number of unexpected errors whose descriptions are kept.
 const TOLD_MAX: usize = 5;
 
 /// Counters of the clients' actions.
@@ -50,7 +50,7 @@ pub(super) struct SoakCounters {
     pub(super) events: AtomicU64,
     /// Total number of items in all batches.
     pub(super) items: AtomicU64,
-    /// Number of unexpected events, which must be zero.
+    /// Number of unexpected errors, which must be zero.
     pub(super) unexpected: AtomicU64,
     told: Mutex<Vec<String>>,
     /// Latencies from the time a report was due until its ack.
@@ -66,14 +66,14 @@ impl SoakCounters {
         count.load(Ordering::Relaxed)
     }
 
-    /// Counts an unexpected event, and keeps the descriptions of the first few.
+    /// Counts an unexpected error, and keeps the descriptions of the first few.
     pub(super) fn unexpected(&self, what: impl FnOnce() -> String) {
         if self.unexpected.fetch_add(1, Ordering::Relaxed) < TOLD_MAX as u64 {
             self.told.lock().push(what());
         }
     }
 
-    /// Returns the descriptions of the first unexpected events.
+    /// Returns the descriptions of the first unexpected errors.
     pub(super) fn told(&self) -> Vec<String> {
         self.told.lock().clone()
     }

@@ -27,7 +27,8 @@ use crate::stage::SITE;
 const VISIT_MS: (u64, u64) = (20_000, 60_000);
 /// Range of the pause between two visits of a gateway, in milliseconds.
 const AWAY_MS: (u64, u64) = (300, 3_000);
-/// A gateway is replaced by a gateway with a new name after one in this many visits.
+/// After one in this many visits, a gateway is replaced by a gateway with a new name, provided that its outbox is
+/// empty.
 const NEW_NAME_OF: u32 = 4;
 /// Interval at which due reports are handed out.
 const TICK: Duration = Duration::from_millis(5);
@@ -43,7 +44,7 @@ struct DueReports {
     intended: Instant,
 }
 
-/// The channel from which a gateway takes due reports while it is connected.
+/// The sender through which a gateway gets its due reports; `None` while the gateway is not ready to report.
 type DueReportChannel = Mutex<Option<mpsc::Sender<DueReports>>>;
 
 /// Spawns a task for each gateway slot, and the pacer. They run until the soak ends.
@@ -83,7 +84,7 @@ async fn pace(scene: Arc<SoakContext>, places: Arc<Vec<DueReportChannel>>, rate_
     Ok(())
 }
 
-/// A position in the fleet, which is held by one gateway at a time and then by its replacement.
+/// A position in the fleet, held by one gateway at a time. A replacement takes over the slot of the retired gateway.
 struct GatewaySlot {
     scene: Arc<SoakContext>,
     places: Arc<Vec<DueReportChannel>>,

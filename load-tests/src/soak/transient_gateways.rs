@@ -27,7 +27,7 @@ pub(super) const VANISHING: u32 = 60;
 const VANISH_TOGETHER: usize = 3;
 /// Number of devices per transient gateway.
 const DEVICES: u32 = 5;
-/// Ranges for how long a gateway stays connected, and how long it stays disconnected.
+/// Ranges, in milliseconds, for how long a gateway stays connected, and how long it stays disconnected.
 const STAY_MS: (u64, u64) = (300, 4_000);
 const AWAY_MS: (u64, u64) = (50, 1_000);
 /// The `Stay` used for every attach. Reusing it makes the node return the same attachment number each time.
@@ -64,8 +64,8 @@ impl TransientGateway {
     }
 }
 
-/// Spawns the gateways, which run until the soak ends. The first [`POLITE`] credentials are for those that close
-/// properly.
+/// Spawns the gateways, which run until the soak ends. The first [`POLITE`] credentials are for the gateways that close
+/// their sessions properly.
 pub(super) fn spawn(scene: &Arc<SoakContext>, credentials: Vec<Credentials>, tasks: &mut JoinSet<anyhow::Result<()>>) {
     let mut passers: Vec<TransientGateway> = (0..).zip(credentials).map(TransientGateway::new).collect();
     let vanishing = passers.split_off((POLITE as usize).min(passers.len()));

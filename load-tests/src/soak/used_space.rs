@@ -13,11 +13,11 @@ use twin_summed_file::ChecksummedFile;
 
 /// Size of the page cache for the copy of the state file, which is read only once.
 const CACHE_BYTES: usize = 16 << 20;
-/// Minimum size in bytes for a table to be listed in the log line.
+/// Minimum size, in bytes, of the tables that `table_bytes` prints.
 const LOGGED_BYTES_MIN: u64 = 100_000;
 
-/// Returns the total size in bytes of the table pages of the running node `pid`. If stderr is a file, also logs the
-/// sizes of the larger tables.
+/// Returns the total size in bytes of the table pages in the state file of the running node `pid`. If stderr is not a
+/// terminal, also prints the sizes of the larger tables to it.
 pub(super) fn table_bytes(pid: u32, data_dir: &Path) -> anyhow::Result<u64> {
     let folder = tempfile::tempdir_in(data_dir.parent().context("the data directory's parent")?)?;
     let copy = folder.path().join("state.redb");

@@ -1,5 +1,5 @@
-//! Connects the gateway SDK with the local twins. Reports go to both, and desired changes are saved before subscribers
-//! are notified.
+//! Connects the gateway SDK with the local twins. Reports go both to the SDK's outbox and to the local twins. Desired
+//! changes are saved before subscribers are notified.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Stops serving a device, unless it has pending edits. Returns whether it has stopped.
+    /// Stops serving a device, unless it has pending edits. Returns false if pending edits prevent this.
     pub(crate) fn release(&self, id: &TwinId) -> bool {
         let mut twins = self.twins.lock();
         if twins.by_id.get(id).is_some_and(|twin| twin.store.queue.pending() > 0) {

@@ -107,8 +107,9 @@ fn remember(twin: &mut LocalTwin, availability: &Availability, unsettles: bool) 
     true
 }
 
-/// Returns a device's declaration at startup: offline if it was offline before the restart. Otherwise, its state is
-/// undecided until its driver or program makes a new declaration.
+/// Returns a device's declaration at startup: offline if it was offline before the restart, or else renamed if it was
+/// renamed. Otherwise, its state is undecided until its driver or program makes a new declaration, or its stored lease
+/// expires.
 pub(crate) fn stored(twin: &LocalTwin) -> Availability {
     if let Some((cause, reason)) = &twin.offline {
         return Availability::offline_behind(cause, reason);
@@ -169,7 +170,8 @@ struct SensorAlarm {
     payload: serde_json::Value,
 }
 
-/// Returns the sensor alarm changes that must be sent to the cluster now.
+/// Declares changed unknown values to the gateway, and updates the self-test. Returns the sensor alarm changes that
+/// must be sent to the cluster now.
 fn review_faults(agent: &Agent, now: Instant) -> Vec<SensorAlarm> {
     let mut alarms = Vec::new();
     let mut twins = agent.twins.lock();

@@ -44,7 +44,7 @@ impl CodeCache {
     }
 }
 
-/// Fetches and saves the code that a sync's assignments need, and then deletes unused code.
+/// Fetches and saves any missing code that a sync's assignments need. Each save also deletes unused code.
 pub(crate) async fn fetch_assigned(agent: &Agent, response: &SyncResponse) -> anyhow::Result<()> {
     let cache = &agent.behaviours.code;
     let mut behaviours = agent.twins.lock().site.behaviours().to_vec();

@@ -44,8 +44,8 @@ pub(crate) struct Behaviours {
     pub(crate) code: CodeCache,
     /// Lock order: acquire after the lock on the twins.
     causes: Mutex<Causes>,
-    /// Causes for devices whose behaviour is not known yet; `None` if the revision in `SiteTerms` is zero, since no
-    /// behaviour then runs on the box. Lock order: acquire after the lock on the twins.
+    /// Causes for devices whose behaviour is not known yet; `None` after a sync returned revision zero in `SiteTerms`,
+    /// since no behaviour then runs on the box. Lock order: acquire after the lock on the twins.
     early: Mutex<Option<Causes>>,
     has_causes: Notify,
     /// Limits the method invocations in flight: each holds a permit until it has an outcome.
@@ -98,7 +98,7 @@ impl Behaviours {
         self.has_causes.notify_one();
     }
 
-    /// Queues the turn for an event. Returns `false` if there is no room.
+    /// Queues the turn for an event. Returns `false` if the queue is full.
     pub(crate) fn post_event(&self, twins: &LocalTwins, id: &TwinId, name: &str, payload: &impl Serialize) -> bool {
         if !runs_on(twins, id, CauseKind::Event) {
             self.hold_early(twins, id, payload, |payload| BehaviourCause::Event { name: name.to_owned(), payload });

@@ -25,7 +25,7 @@ use crate::edits::track_revocation;
 use crate::limits::{RULES_TICK, SYNC_EVERY, SYNC_WAIT, TICK, WATCH_RETRY};
 use crate::twins::{LocalTwin, LocalTwins, twin_value};
 
-/// When to sync, and for which twins.
+/// Tracks when the next sync is due, and which twins it covers.
 struct SyncSchedule {
     poll_at: Instant,
     /// The last twin of the page that the latest poll covered. The next poll continues after it.
@@ -180,8 +180,8 @@ fn take_verdicts(agent: &Agent, edits: Vec<(TwinId, Edit)>, verdicts: Vec<Option
     }
 }
 
-/// Returns whether the twin has an active store rule, or an alarm opened by its behaviour. The cell must then keep the
-/// resulting alarm or value.
+/// Returns whether the twin has an active store rule, or an alarm opened by its behaviour. Such a twin is synced at
+/// every poll, since the cell must keep the resulting alarm or value.
 fn is_alarming(twin: &LocalTwin) -> bool {
     twin.store.rules().any(|run| run.is_active) || twin.store.behaviour().is_some_and(BehaviourRun::has_alarm)
 }
@@ -203,7 +203,7 @@ fn expire_next_page(agent: &Agent, cursor: &mut Option<TwinId>) {
 }
 
 impl SyncSchedule {
-    /// The next page of twins whose assignments must be fetched.
+    /// Removes and returns the next page of twins whose assignments must be fetched.
     fn next_unassigned(&mut self, agent: &Agent, is_poll_due: bool) -> Vec<TwinId> {
         let twins = agent.twins.lock();
         if twins.site.terms().revision == 0 {

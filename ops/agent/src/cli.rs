@@ -25,8 +25,8 @@ pub(crate) enum Command {
     /// Block or unblock a handheld terminal's access token on the running agent.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Verify and install one file for the agent, which is connected to standard input and output. Run by the systemd
-    /// unit twin-agent-install.
+    /// Verify and install one file at the request of the agent, which is connected through standard input and output.
+    /// Run by the systemd unit twin-agent-install.
     #[command(hide = true)]
     Install {
         /// The TOML file that defines the installers.

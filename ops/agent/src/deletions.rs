@@ -81,7 +81,8 @@ impl SessionPolls {
         Ok(())
     }
 
-    /// Withholds the local copies of the deleted twins, and selects the twins whose existence must be checked.
+    /// Marks the local copies of the deleted twins as deleted and detaches their devices. Also selects the twins whose
+    /// existence must be checked.
     fn take_deletions(&mut self, agent: &Agent, deleted: Option<Vec<TwinId>>, creations: u64, had_gap: bool) {
         let mut twins = agent.twins.lock();
         let before = self.creations.replace(creations);
@@ -101,8 +102,8 @@ impl SessionPolls {
             self.unchecked.insert(id);
         }
 
-        // Do not check unattached twins while attaches are deferred: each check loads its twin on the node, which is
-        // the load that deferring avoids.
+        // Do not check unattached twins while attaches are deferred: each check makes the node load a twin, and
+        // attaches are deferred to avoid exactly that work.
         let checks_pending = !self.has_checked_pending && !agent.gateway.has_deferred_attaches();
         self.has_checked_pending |= checks_pending;
         if !has_gap && !checks_pending && before == Some(creations) {

@@ -77,7 +77,8 @@ pub(crate) fn refresh(gateway: &Gateway, id: &TwinId, twin: &mut LocalTwin) -> b
     has_changed
 }
 
-/// Publishes the edits and verdicts of the twins that were just saved.
+/// Makes the newly saved edits and verdicts of these twins visible to their devices, and schedules the edits for
+/// sending to the node.
 pub(crate) fn show_saved(agent: &Agent, ids: impl Iterator<Item = TwinId>) {
     let mut twins = agent.twins.lock();
     let mut has_updates = false;

@@ -25,8 +25,8 @@ struct Fault {
     /// When the fault began, in this run of the agent.
     #[serde(skip)]
     since: Option<Instant>,
-    /// The time since which the property has been valid again. If the property fails too often to be trusted, the fault
-    /// is kept for a while after that time.
+    /// When the property became valid again. If the device's faults recur in quick succession, the fault is kept for
+    /// `SHORT_FAULTS_HOLD` after that time.
     #[serde(skip)]
     valid_since: Option<Instant>,
 }
@@ -85,8 +85,8 @@ impl Faults {
         );
     }
 
-    /// Records that a property's value has expired. If the property already has a fault, that fault is not marked as a
-    /// mere expiry.
+    /// Records that a property's value has expired. An existing fault of the property keeps its reason, and is not
+    /// downgraded to an expiry.
     pub(crate) fn expired(&mut self, path: &Path, reason: &str) {
         let new =
             Fault { reason: shortened(reason), was_valid: true, is_expired: true, since: None, valid_since: None };
@@ -94,7 +94,8 @@ impl Faults {
         self.is_declared = false;
     }
 
-    /// Forgets the expired properties that are not in `read`, the paths that a rule or a series still reads.
+    /// Forgets the expired properties that no rule or series reads any more. `read` lists the paths that are still
+    /// read.
     pub(crate) fn retain_expired(&mut self, read: &[Path]) {
         let before = self.by_pointer.len();
         self.by_pointer
@@ -102,7 +103,8 @@ impl Faults {
         self.is_declared &= self.by_pointer.len() == before;
     }
 
-    /// Ends the faults of the properties that a device's report sets.
+    /// Marks the properties that a device's report sets as valid. Their faults end at once, or after a delay if the
+    /// device's faults recur in quick succession.
     pub(crate) fn valid(&mut self, patch: &Object, now: Instant) {
         for (pointer, fault) in &mut self.by_pointer {
             if Path::from_pointer(pointer).is_ok_and(|path| lookup(patch, &path).is_some()) {

@@ -1,4 +1,4 @@
-//! Every bound and interval of the agent, with its reason.
+//! The agent's limits and intervals, with the reasons for their values.
 
 use std::time::Duration;
 
@@ -70,8 +70,8 @@ pub(crate) const WATCH_RETRY: Duration = Duration::from_secs(2);
 /// Interval at which the box asks for deleted twins. 500 boxes cost a node 250 requests a second, which it answers from
 /// memory.
 pub(crate) const DELETIONS_EVERY: Duration = Duration::from_secs(2);
-/// Timeout for the sync before an edit, after which the edit counts as made offline. Also the minimum interval between
-/// syncs for unknown tokens.
+/// How long an edit waits for a preceding sync with the cell, before the edit counts as made offline. Also the minimum
+/// interval between syncs that are triggered by unknown tokens.
 pub(crate) const SYNC_WAIT: Duration = Duration::from_secs(2);
 /// Longest wait for the verdict on an edit, before its author is told that it is pending.
 pub(crate) const VERDICT_WAIT: Duration = Duration::from_secs(3);
@@ -80,10 +80,11 @@ pub(crate) const PENDING_EDITS_MAX: usize = 10_000;
 /// Number of pending edits at which behaviours may queue no further alarms, events and messages. The remaining capacity
 /// is reserved for people's edits.
 pub(crate) const PENDING_EFFECTS_MAX: usize = PENDING_EDITS_MAX / 2;
-/// Number of edits by behaviours after which the twins are saved, even if more causes are queued. Only saved edits can
-/// be shown or merged.
+/// Number of unsaved edits by behaviours at which the twins are saved, even if more turns are waiting to run. Only
+/// saved edits can be shown or merged.
 pub(crate) const UNSAVED_TURNS_MAX: usize = 8;
-/// Bytes that each queued cause of a behaviour is charged against the queue's limits, in addition to its payload.
+/// Overhead in bytes that each queued cause (the trigger of a behaviour's turn) counts against the queue's limits, in
+/// addition to its payload.
 pub(crate) const CAUSE_BYTES: usize = 128;
 /// Size of the cause queue at which each twin's further reports are merged into one turn. A queue of this size takes a
 /// few seconds to process.
@@ -169,8 +170,8 @@ pub(crate) const MODBUS_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const MODBUS_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Unanswered requests in a row after which a unit is offline: three polls, each with one retry.
 pub(crate) const MODBUS_MISSES_MAX: u32 = 6;
-/// Delay before new maps are tried again after a device failed their trial: the device must fail under the running maps
-/// too for this long. The delay is needed because the device's lease may have expired during the trial.
+/// If a device failed the trial of new maps, the trial is repeated once the device has also been failing under the
+/// running maps for this long. The delay is needed because the device's lease may have expired during the trial.
 pub(crate) const MODBUS_RETRIAL_AFTER: Duration = Duration::from_secs(30);
 /// Maximum retry delay after a failed poll, so that a dead unit with a long poll interval is detected as fast as other
 /// units.
@@ -204,7 +205,7 @@ pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const MQTT_COMMAND_GRACE: Duration = Duration::from_secs(2);
 /// Time for which the broker or a bridge must be down before its devices are offline. A restart takes less.
 pub(crate) const MQTT_OUTAGE_AFTER: Duration = Duration::from_secs(5);
-/// Time after connecting in which the broker's retained and queued messages arrive.
+/// Time after connecting during which the broker's retained and queued messages are expected to arrive.
 pub(crate) const MQTT_CATCH_UP: Duration = Duration::from_secs(1);
 /// Delay before an MQTT will message takes effect, since a broker that shuts down first publishes the wills of all its
 /// clients.
@@ -214,8 +215,8 @@ pub(crate) const MQTT_RECONNECT: Duration = Duration::from_secs(150);
 /// Time after an MQTT bridge starts during which it republishes its cached states, and may be unable to accept
 /// commands.
 pub(crate) const MQTT_BRIDGE_START: Duration = Duration::from_secs(5);
-/// Time after a bridge's start in which a device's first message may still be the cached state, as large networks start
-/// slowly.
+/// Time after a bridge's start during which a device's first message may still be the bridge's cached state, since
+/// large networks start slowly.
 pub(crate) const MQTT_BRIDGE_START_MAX: Duration = Duration::from_secs(60);
 /// Time after a device comes back online during which its bridge may mix cached values with fresh ones. Zigbee2MQTT
 /// reads the device's state after two seconds.
@@ -225,8 +226,8 @@ pub(crate) const MQTT_BRIDGES_MAX: usize = 64;
 /// Maximum number of availability notices and retained messages that wait until their device has a twin. A new box
 /// receives a whole store's messages at once.
 pub(crate) const MQTT_WAITING_MAX: usize = 4096;
-/// Maximum number of topic levels that a name placeholder at the start of a topic can match. Each number of levels
-/// needs its own subscription.
+/// Maximum number of topic levels that a name placeholder at the start of a topic can match. The agent needs one
+/// subscription for each possible number of levels.
 pub(crate) const MQTT_NAME_LEVELS_MAX: usize = 4;
 /// Maximum size of the maps that are copied to the box's `reported`. The self-test needs the rest of that section's 32
 /// KiB.
@@ -234,8 +235,8 @@ pub(crate) const REPORTED_MAPS_BYTES_MAX: usize = 20 << 10;
 /// Maximum number of members of the reported maps, which leaves room within a section's 1,024 members.
 pub(crate) const REPORTED_MAPS_MEMBERS_MAX: usize = 900;
 
-/// Timeout for a content's download when a request needs the content's signature verified. Below the usual timeouts of
-/// HTTP clients.
+/// How long a request that asks for a signature check waits for the content's download. Shorter than the usual timeouts
+/// of HTTP clients.
 pub(crate) const CONTENT_WAIT: Duration = Duration::from_secs(20);
 
 /// Largest size of the installers file, and of a line on the root unit's socket.
@@ -266,10 +267,11 @@ pub(crate) const STOP_EXTENSION: Duration = Duration::from_secs(90);
 pub(crate) const MQTT_RESUBSCRIBE: Duration = Duration::from_secs(30);
 
 /// Maximum number of unserved devices that have sent only events, and that the box tracks until the node has answered
-/// those events. A device that does not fit is added when it next sends an event.
+/// those events. If the set is full, a device is not tracked until it sends an event while there is room.
 pub(crate) const EVENT_SENDERS_MAX: usize = 1024;
 
-/// Maximum retry delay for an installation whose command could not be started.
+/// Maximum retry delay for an installation whose command could not be started. Also the timeout for writing an
+/// installation's report to the outbox.
 pub(crate) const INSTALL_RETRY: Duration = Duration::from_secs(30);
 
 /// Maximum size of a request that carries the readings of a device that has left the site. It is small because the

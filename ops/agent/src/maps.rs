@@ -103,7 +103,7 @@ pub fn check_maps(desired: &serde_json::Map<String, Value>) -> Result<(), String
     Maps::parse(desired, "site").map(drop)
 }
 
-/// Deserializes a part of the maps.
+/// Deserializes a part of the maps. The error is prefixed with `place`, the path of that part.
 pub(crate) fn member<T: DeserializeOwned>(place: &str, value: Value) -> Result<T, String> {
     serde_json::from_value(value).map_err(|error| format!("{place}: {error}"))
 }

@@ -49,7 +49,8 @@ pub(crate) async fn run(agent: Arc<Agent>) {
     }
 }
 
-/// The next twins to query, starting with those known to be monitored. A twin that changes meanwhile is queried again.
+/// Returns the next page of attached twins to query, monitored twins first, and marks them as queried. A twin that
+/// changes during the query is queried again.
 fn take_page(agent: &Agent) -> Vec<TwinId> {
     let mut twins = agent.twins.lock();
     let mut due: Vec<_> =

@@ -87,8 +87,8 @@ impl Drivers {
             let external_drivers::MapAnswers { rejections: mut answers, is_complete } = agent.drivers.answers();
             let fits = self.report_maps().await;
             match &applied {
-                // Do not acknowledge yet: the acknowledgement would also mark as applied a file that is not installed,
-                // or a map that its driver has not seen.
+                // Do not acknowledge this version of `desired` yet: that would also mark an installer's property as
+                // applied before its file is installed, or a map before its external driver has answered.
                 Ok(_) if fits && has_installed || !is_complete => {}
                 Ok(_) => answers.push(DeviceAnswer::Applied),
                 Err(error) => answers.insert(0, DeviceAnswer::Rejected(twin_gateway::Path::root(), shortened(error))),
@@ -100,8 +100,8 @@ impl Drivers {
         }
     }
 
-    /// Reports the active maps, and returns whether they fit into `reported`. Only this report clears the rejection of
-    /// a property that has not been set again.
+    /// Reports the active maps, and returns whether they fit into `reported`. Unless a rejected property is set again,
+    /// only this report can clear its rejection.
     async fn report_maps(&self) -> bool {
         let mut running = self.maps.clone();
         running.extend(self.agent.drivers.running());
@@ -191,8 +191,8 @@ fn members(value: &Value) -> usize {
     }
 }
 
-/// Records the latest `new` dead letters (messages that the node has refused permanently) as unreadable. For a refused
-/// report, also clears the twin's cached `reported`, which may hold the refused values.
+/// Records the newest dead letters (messages that the node has refused permanently) as unreadable; `new` is their
+/// number. For a refused report, also clears the twin's cached `reported`, which may hold the refused values.
 fn note_dead_letters(agent: &Agent, new: u64) {
     for letter in agent.gateway.dead_letters().iter().rev().take(usize::try_from(new).unwrap_or(usize::MAX)) {
         agent.health.unreadable(letter.twin.as_str(), &format!("refused by the node: {}", letter.message));

@@ -53,7 +53,7 @@ impl Agent {
         self.store_reports(reports, source).await
     }
 
-    /// Like [`Self::report_patches`]. The caller holds `reporting`.
+    /// Like [`Self::report_patches`], for a caller that already holds the `reporting` lock.
     pub(crate) async fn store_reports(
         &self,
         reports: Vec<(TwinId, ReportPatch)>,
@@ -179,7 +179,7 @@ impl Agent {
     }
 
     /// Queues an unregistered device's report in memory, keeping only the latest values. In the outbox, its reports
-    /// would soon use up the device's budget.
+    /// would soon use up the share of space that refused devices may take.
     fn queue_until_registered(&self, id: &TwinId, patch: &ReportPatch) {
         if patch.origin == ReportOrigin::History {
             return self

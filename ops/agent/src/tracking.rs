@@ -26,7 +26,7 @@ pub(crate) struct Tracking {
     listened_ms: u64,
     /// The device's values that a rule or a series reads.
     pub(crate) monitored: MonitoredValues,
-    /// The `expect` that a program has given with the device's availability.
+    /// The silence timeouts (`expect`) that a program has declared with the device's availability.
     pub(crate) expect: Option<Expectation>,
     /// The value of `listened_ms` when the program last reported current values.
     heard_ms: u64,

@@ -23,7 +23,7 @@ const FORMAT: &[u8] = b"1";
 const TWINS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("twins");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 const CODE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("code");
-/// The database's cache size. It is small because the twins are kept in memory, and the file is read only at startup.
+/// The database's cache size. It is small because the twins are loaded once, at startup, and then kept in memory.
 const CACHE_BYTES: usize = 256 << 10;
 
 pub(crate) struct TwinFile {

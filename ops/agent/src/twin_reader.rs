@@ -10,7 +10,7 @@ use crate::twins::{LocalTwins, Object};
 
 #[derive(Clone)]
 pub(crate) struct TwinReader {
-    /// The box's own twin.
+    /// The id of the box's own twin.
     pub(crate) own_id: TwinId,
     pub(crate) twins: Arc<Mutex<LocalTwins>>,
     pub(crate) subscriptions: Arc<Subscriptions>,

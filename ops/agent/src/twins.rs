@@ -51,7 +51,7 @@ pub(crate) struct LocalTwin {
     /// reports last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_monitored: bool,
-    /// Set while an MQTT map covers the device.
+    /// The MQTT driver's state for the device; `None` unless an MQTT map covers the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mqtt: Option<Box<crate::mqtt::Device>>,
     /// The twin's edits and store rules.
@@ -74,8 +74,8 @@ pub(crate) struct LocalTwin {
     /// The device's sensor faults. Boxed, as most devices have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) faults: Option<Box<Faults>>,
-    /// Tracks the age of the device's values. Set once the device has sent a timestamped reading, or has monitored
-    /// values.
+    /// Tracks the age of the device's values. Created on demand, for example at the first timestamped reading or when
+    /// the device has monitored values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tracking: Option<Box<Tracking>>,
     /// When the latest live reading arrived, by the cluster's clock; zero if none has.
@@ -95,8 +95,8 @@ pub(crate) struct LocalTwin {
     /// Whether no store rule was active when the current sequence of possibly stale readings (see `doubts`) began.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_doubtful_start: bool,
-    /// The time since which possibly stale readings would have deactivated a store rule. Used to delay the deactivation
-    /// for `Redated` readings.
+    /// When possibly stale readings first began to call for the deactivation of a store rule. Used to delay the
+    /// deactivation for `Redated` readings.
     #[serde(skip)]
     pub(crate) recovering_since: Option<WallTime>,
     /// `desired` with the local edits applied; `None` if there are no edits.

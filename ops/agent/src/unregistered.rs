@@ -112,7 +112,8 @@ fn attach_event_senders(agent: &Agent) {
     agent.unregistered.0.lock().event_senders.extend(senders);
 }
 
-/// Releases the refused devices that exceed the limit on tracked refused devices. Locks the twins.
+/// Attaches the devices whose events were refused for lack of a twin. Then releases the refused devices that exceed
+/// `UNREGISTERED_MAX`, or that the SDK has dropped. Locks the twins.
 pub(crate) fn review(agent: &Agent) {
     attach_event_senders(agent);
     let now = Instant::now();

@@ -20,8 +20,8 @@ use crate::twins::{LocalTwin, Object, ReportPatch, lookup};
 pub(crate) struct Vouching {
     /// Whether the cluster's twin may lack values that the box has sent.
     pub(crate) lacks_values: bool,
-    /// Whether the cache's stale members come from the file or from retained messages, so that the device may have sent
-    /// newer values.
+    /// Whether the stale members of the cached `reported` were loaded from the file or came from retained messages. If
+    /// so, the device may have sent newer values since.
     pub(crate) has_old_values: bool,
     /// The number of the polled device's latest attachment.
     attachment: Option<AttachmentNo>,

@@ -14,8 +14,8 @@ pub const LOG_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 pub const LOG_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The window in which repeated security events from one source are aggregated into one audit entry.
 pub const AUDIT_WINDOW: Duration = Duration::from_secs(60);
-/// Minimum interval between retries of the watchdog's progress check while the chain of proposed Raft entries is broken
-/// and being re-established.
+/// Minimum interval between retries of the watchdog's progress check. The check is retried while the leader's chain of
+/// proposed Raft entries is broken, as during a change of leader.
 pub const PROGRESS_RETRY: Duration = Duration::from_millis(50);
 /// Timeout of a graceful stop. No acknowledged write depends on the stop completing.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

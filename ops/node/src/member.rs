@@ -135,9 +135,11 @@ pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> 
 }
 
 /// Returns the cluster's response to this node's join request, joining first if necessary. Returns `None` if the node
-/// is the cluster's founder. Must run before the CA is opened, because a new member receives the CA from its cluster.
+/// runs alone or is the cluster's founder. Must run before the CA is opened, because a new member receives the CA from
+/// its cluster.
 ///
-/// `is_sealed` is true if all of the node's data is encrypted, and `is_used` if `storage` already holds a Raft group.
+/// `is_sealed` is true if all of the node's data is encrypted. `is_used` is true if `storage` already holds a Raft
+/// group.
 pub(crate) async fn joined(
     options: &NodeOptions,
     invitation: Option<&JoinOptions>,

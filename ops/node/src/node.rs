@@ -78,8 +78,8 @@ impl Node {
         self.mqtt.as_ref().and_then(MqttServer::https_addr)
     }
 
-    /// The admin token that the node started with, for a program that embeds the node. Empty if the operator has
-    /// removed the token file.
+    /// The admin token that the node started with, for a program that embeds the node. Empty if the data directory has
+    /// no token file, as on a node that joined a cluster, or after the operator has removed the file.
     pub fn admin_token(&self) -> &str {
         self.token.as_ref().map_or("", TokenFile::as_str)
     }

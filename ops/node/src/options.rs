@@ -128,9 +128,9 @@ impl NodeOptions {
         }
     }
 
-    /// Divides a memory budget of `bytes`. After a reserve, seven eighths are shared by grains, packed twins and dirty
-    /// rows. The last eighth covers the page cache, and the allocator's fragmentation when memory shifts between those
-    /// three.
+    /// Divides a memory budget of `bytes`. After a reserve for fixed overhead is subtracted, seven eighths are shared
+    /// by grains, packed twins and dirty rows. The last eighth covers the page cache, and the allocator's fragmentation
+    /// when memory shifts between those three uses.
     pub fn set_memory(&mut self, bytes: u64) {
         /// The memory that a saturated node needs regardless of its budget: the log's buffers, requests in flight, and
         /// freed pages.
@@ -139,7 +139,8 @@ impl NodeOptions {
         /// Preferred size of the page cache: roughly that of the B-tree branch pages of a million twins. A larger cache
         /// scatters a checkpoint's writes, and the memory is better spent on packed twins.
         const CACHE_BYTES: u64 = 20 << 20;
-        // Half of the last eighth counts towards the overhead.
+        // Half of the last eighth (`bytes / 16`) can absorb part of the overhead, so the reserve is smaller by that
+        // amount.
         let reserve = OVERHEAD_BYTES.saturating_sub(bytes / 16).max(RESERVE_BYTES_MIN);
         let bytes = bytes - reserve.min(bytes / 8 * 3);
         self.cluster.grain_memory = GrainMemory::new(bytes / 2);

@@ -13,7 +13,7 @@ use crate::rejoin::rejoin;
 /// The current phase of [`serve`].
 #[derive(Clone, Copy, Debug)]
 pub enum Phase<'a> {
-    /// The node is opening its files. A stop request ends [`serve`] immediately.
+    /// The node is starting, and is not ready yet. A stop request ends [`serve`] immediately.
     Starting,
     /// The node is ready. A stop request shuts it down gracefully.
     Serving(&'a Node),
@@ -41,7 +41,7 @@ pub enum ServeError {
     /// The storage failed after it was opened.
     #[error("storage failed, stopping the node: {0}")]
     Storage(StorageFailure),
-    /// The last checkpoint failed.
+    /// The storage failed during shutdown, for example while writing the final checkpoint.
     #[error("storage failed during shutdown: {0}")]
     StorageAtShutdown(StorageFailure),
     /// The shutdown took too long.

@@ -39,7 +39,7 @@ pub const SWAP_ATTEMPTS_MAX: usize = 8;
 /// Size that admission control charges for a write that replaces or moves a device: the maximum sizes of `tags` and
 /// `desired`.
 pub const SWAP_WRITE_BYTES: usize = twin_core::limits::TAGS_BYTES_MAX + twin_core::limits::DESIRED_BYTES_MAX;
-/// Timeout for receiving a request's body.
+/// Timeout for receiving a request's body. For an upload of a list, it applies to each chunk instead.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for receiving a request's headers.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// buffers. The margin of 64 lets new connections in even when the limits for unauthenticated and authenticated
 /// connections are both reached.
 pub const CONNECTIONS_MAX: usize = UNAUTHENTICATED_HTTP_MAX + AUTHENTICATED_MAX + 64;
-/// Length of the listener's accept queue. It holds the connections that arrive in a tenth of a second during a
+/// Length of the listener's accept queue: enough for the connections that arrive in a tenth of a second during a
 /// connection flood.
 pub const BACKLOG: i32 = 1_024;
 /// Maximum number of unauthenticated connections, including those in the TLS handshake. Beyond it, the oldest
@@ -71,7 +71,7 @@ pub const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long requests in flight may take to finish when the node stops.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of threads that serve the REST API. Few are needed, since handlers only parse, wait and render, and a node
-/// must stay lean.
+/// should use few resources.
 pub const WORKERS: usize = 2;
 
 /// Maximum number of streams from other nodes that are queued for the REST server: enough for a few milliseconds in
@@ -100,8 +100,8 @@ pub const FORWARD_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Maximum size of a request body that a standby buffers when it forwards a write with an idempotency key, so that it
 /// can retry the write if the response is lost. A twin with `tags` and `desired` at their limits is 40 KiB.
 pub const FORWARD_KEPT_BYTES_MAX: usize = 64 * 1024;
-/// How long a forwarded request is retried after its response was lost, or while its cell has no leader: several times
-/// the duration of a failover.
+/// How long a forwarded request is retried after its response was lost, or while its cell has no leader or cannot be
+/// reached: several times the duration of a failover.
 pub const FORWARD_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between the retries of a forwarded request.
 pub const FORWARD_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -151,9 +151,9 @@ pub const WAIT_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// waits for its device.
 pub const WAIT_READ_RETRY: Duration = Duration::from_millis(100);
 
-/// Default number of twins on a page.
+/// Default page size of twin lists, site lists and Azure's queries.
 pub const PAGE_LIMIT_DEFAULT: u64 = 100;
-/// Maximum number of twins on a page.
+/// Maximum page size of twin lists, site lists and queries.
 pub const PAGE_LIMIT_MAX: u64 = 1_000;
 /// Number of sites read at a time for a response that lists all sites. With ten gateways per site, these sites take
 /// about 700 KB.
@@ -187,8 +187,8 @@ pub const CONNECT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub const DELETE_ATTEMPTS_MAX: usize = 8;
 /// Maximum devices in one bulk operation on Azure's registry: Azure IoT Hub's limit.
 pub const BULK_DEVICES_MAX: usize = 100;
-/// `Retry-After` of a `busy` refusal, which is sent when response memory is exhausted, or when a twin kept changing
-/// during its deletion.
+/// `Retry-After` of a `busy` refusal when no memory or slot is free for building a response, or when a twin kept
+/// changing during its deletion.
 pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Overhead in bytes that admission control charges for a request, in addition to its body. Covers the request's queue
@@ -210,7 +210,8 @@ pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// equal the core's admission budget. Batches that this node splits among several cells have a separate limit of the
 /// same size.
 pub const BATCHES_MAX: usize = 16;
-/// `Retry-After` of a batch or export that is temporarily refused, as when too many are in progress.
+/// `Retry-After` of a batch, export or NDJSON update of a device list that is temporarily refused, for example because
+/// too many are in progress.
 pub const BATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Maximum length of a batch line. It fits the largest `tags` and `desired` (40 KiB) with every character escaped.
 pub const BATCH_LINE_BYTES_MAX: usize = 256 * 1024;
@@ -275,7 +276,7 @@ pub const AUDIT_WRITE_BATCH_MAX: usize = 256;
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// `Retry-After` of a request that was refused because its audit line could not be written.
 pub const AUDIT_RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Interval at which steering and security lines are synced to disk.
+/// Interval at which the audit log's steering and security series are synced to disk.
 pub const AUDIT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the number of lost audit lines is logged.
 pub const AUDIT_LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -323,7 +324,7 @@ pub const KEY_OVERLAP_MAX: Duration = Duration::from_secs(366 * 86_400);
 pub const BOX_INVITATION_COUNT_MAX: u32 = 100_000;
 /// Default lifetime of an invitation for boxes: the time from building an image to its last installation.
 pub const BOX_INVITATION_LIFE_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
-/// Longest lifetime of an invitation for boxes: ten years, as for a token.
+/// Longest lifetime of an invitation for boxes: ten years, the same as a token's.
 pub const BOX_INVITATION_LIFE_MAX: Duration = Duration::from_secs(316_224_000);
 /// Default number of ids on a page of a site's device list.
 pub const DEVICES_PAGE_DEFAULT: u64 = 1_000;
@@ -382,8 +383,8 @@ pub const BACKUP_HOLD_MAX: Duration = Duration::from_secs(20);
 /// How long a cell keeps its point-in-time view for a backup of several cells. Meanwhile the state file grows by every
 /// page that is replaced.
 pub const BACKUP_POINT_KEPT_FOR: Duration = Duration::from_secs(120);
-/// Interval at which a backup polls the cells that it has copied for changed rows. At full load, a cell reaches its
-/// limit of tracked rows in ten seconds.
+/// Interval at which a backup polls the already copied cells for changed rows. At full load, a cell reaches its limit
+/// of tracked rows in ten seconds.
 pub const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of keys in one request with which a backup rereads rows from a cell. They take at most 600 KB, which
 /// is below [`BODY_BYTES_MAX`].
@@ -418,7 +419,8 @@ pub const CHANGE_FAULTS_SHOWN_MAX: usize = 100;
 
 /// Maximum characters in a site's or gateway's title: more than fit on a line of the console.
 pub const TITLE_CHARS_MAX: usize = 100;
-/// Maximum sites per cell that a search by gateway title returns: more than the console's search field lists.
+/// Maximum number of sites per cell that a search by gateway title returns. This exceeds the number of results that the
+/// console's search field shows.
 pub const SITES_FOUND_MAX: usize = 20;
 
 /// Maximum pinned sites that a backup's manifest lists, so that the manifest fits into one frame.
@@ -433,7 +435,8 @@ pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);
 /// report every 15 minutes.
 pub const REPORT_GAP_MS_DEFAULT: u64 = 30 * 60_000;
 
-/// Maximum definitions in one test of a configuration: more than a cluster can have.
+/// Maximum number of definitions in one request that tests a configuration. This exceeds the number that a cluster can
+/// have.
 pub const CONFIG_DEFINITIONS_MAX: usize = 512;
 
 /// Time span, in milliseconds, of the readings that an alarm's page shows and that an alarm link grants access to.

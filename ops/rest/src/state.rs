@@ -58,7 +58,7 @@ pub struct RestOptions {
     pub workbook_reader: Arc<Path>,
     /// Maximum concurrent event streams, capped at [`OBSERVERS_MAX`].
     pub observers_max: usize,
-    /// Timeout for a client that does not read its response.
+    /// How long the server waits for a client that has stopped reading its response.
     pub unread_timeout: Duration,
     /// The cells' memory budget for admitted commands, in bytes. Used only for the metrics.
     pub admitted_bytes_max: u64,
@@ -85,7 +85,8 @@ pub struct RestOptions {
 pub(crate) struct RestState {
     /// Access to the cell that serves the request, limited to the caller's sites.
     pub(crate) cluster: ClusterAccess,
-    /// The cell that the request is for, if the cluster has several cells.
+    /// The cell that the request is for; `None` if the request is for all cells, or was not routed by cell because the
+    /// cluster has only one.
     pub(crate) cell: Option<CellId>,
     /// Whether the cluster has several cells and the request is for all of them.
     pub(crate) is_for_all_cells: bool,
@@ -127,7 +128,7 @@ pub(crate) struct SharedState {
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
     /// The number of permits of `observers`, and of `observers_of_all_cells`.
     pub(crate) observers_max: usize,
-    /// Timeout for a client that does not read its response.
+    /// How long the server waits for a client that has stopped reading its response.
     pub(crate) unread_timeout: Duration,
     /// Bounds the event streams and exports of each site's tokens.
     pub(crate) site_streams: SiteStreams,
@@ -140,7 +141,7 @@ pub(crate) struct SharedState {
     pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports in progress.
     pub(crate) exports: Arc<Semaphore>,
-    /// Bounds the list files of changes, such as price lists, that are held in memory.
+    /// Bounds the number of uploaded list files, such as price lists for bulk changes, that are held in memory.
     pub(crate) list_files: Arc<Semaphore>,
     /// Path of the program that parses xlsx workbooks.
     pub(crate) workbook_reader: Arc<Path>,

@@ -17,7 +17,7 @@ pub(crate) enum CommandError {
     Answer {
         /// The requested URL.
         url: String,
-        /// The reason why the answer is unexpected.
+        /// The reason why the response is unexpected.
         reason: String,
     },
     /// The command cannot be carried out as given. No request was sent unless the message says so.

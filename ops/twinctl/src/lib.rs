@@ -1,6 +1,6 @@
 //! Command-line client for the Twinmesh admin REST API.
 //!
-//! Exit codes: 0 success, 1 refused by the server, 2 usage error, 3 node unreachable.
+//! Exit codes: 0 success, 1 refused by the server or failed otherwise, 2 usage or output error, 3 node unreachable.
 
 // Declared first, so that its macros apply to all other modules.
 #[macro_use]

@@ -202,8 +202,8 @@ pub(crate) const CONVERGE_PROPERTIES_MAX: usize = 48;
 pub(crate) const CONVERGE_WAVES_MAX: usize = 14;
 /// Default settle time: how long a rollout waits for a wave's connected devices. A box responds within seconds.
 pub(crate) const CONVERGE_SETTLE: &str = "5m";
-/// Maximum number of distinct values that a plan shows for one property, and of devices that it names for a site's
-/// closure.
+/// Maximum number of distinct values that a plan shows for one property, of devices that it names for a site's closure,
+/// and of warnings about the folder's tables.
 pub(crate) const CONVERGE_LINES_MAX: usize = 20;
 /// Maximum number of writes in one stage, since all are held in memory.
 pub(crate) const CONVERGE_WRITES_MAX: usize = 5_000_000;

@@ -1,4 +1,4 @@
-//! Short readable tables.
+//! Formats plain-text tables, and sanitises text for terminals.
 
 use std::fmt::Write as _;
 

@@ -41,8 +41,8 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     /// Check whether the local node is ready, for container health checks
     ///
-    /// Exits with 0 if the node is ready. If the node uses --tls-cert, only that certificate's validity period is
-    /// checked.
+    /// Exits with 0 if the node is ready. If the node uses --tls-cert, the certificate's validity period is checked,
+    /// but not its issuer or host names.
     Health(HealthArgs),
     /// Create a data directory from a backup taken with `twinctl backup`
     Restore(RestoreArgs),

@@ -8,7 +8,7 @@ use twin_node::{DirectoryDisk, compact};
 
 use crate::cli::CompactArgs;
 
-/// Compacts, and prints the sizes as one line of JSON.
+/// Compacts the data directory, and prints its size before and after as one line of JSON.
 pub(crate) fn run(args: &CompactArgs) -> anyhow::Result<()> {
     let outcome = compact(Arc::new(DirectoryDisk::new(&args.data_dir)))?;
     let line = serde_json::json!({

@@ -1,4 +1,4 @@
-//! The entry points.
+//! The entry points of `twind`: `main` for the program, and `node_options` for simulated tests.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -140,7 +140,7 @@ fn peer(args: &ServeArgs) -> anyhow::Result<Option<PeerOptions>> {
 
 /// Serves until a signal or systemd's watchdog stops the node.
 async fn serve(options: NodeOptions, stop: &mut StopSignals, supervisor: &SystemdNotifier) -> anyhow::Result<()> {
-    // Installed before the node starts: without a handler the signal would end the process.
+    // Install the SIGHUP handler before the node starts, since SIGHUP would otherwise end the process.
     let mut hangup = signal(SignalKind::hangup()).context("failed to install signal handlers")?;
     let has_certificate = options.rest_certificate.is_some();
     let mut is_announced = false;

@@ -46,6 +46,6 @@ pub(crate) const KILLS_MAX: u32 = 15;
 /// Maximum number of backups that a run restores. Each needs its own node.
 pub(crate) const BACKUPS_MAX: usize = 2;
 
-/// Minimum number of seeds from which a search with all workloads and faults fails if one of the counted rare events
-/// never occurred.
+/// Minimum number of seeds for the coverage check, which fails a search with all workloads and faults if one of the
+/// counted rare events never occurred.
 pub(crate) const COVERAGE_SEEDS: u64 = 100;

@@ -81,7 +81,7 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// Generates a random world, with random subsets of the workloads and faults. Omitting some workloads and faults
+    /// Generates a random plan, with random subsets of the workloads and faults. Omitting some workloads and faults
     /// lets the others drive the cluster into rarer states.
     pub fn random() -> Self {
         let nodes = pick(&[1, 3, 3, 3, 3, 5]);

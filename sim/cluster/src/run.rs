@@ -12,7 +12,7 @@ use crate::{faults, logging, workloads};
 /// The file in a simulation's folder that holds its report.
 pub(crate) const REPORT_FILE: &str = "report.json";
 
-/// Sets the deadline by which the world must settle to 60 simulated seconds from now.
+/// Resets the progress deadline: the world must settle within the next 60 simulated seconds.
 pub(crate) fn expect_progress() {
     ledger::set_deadline(Deadline::At(now() + SETTLE_TIMEOUT));
 }

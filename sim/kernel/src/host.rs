@@ -101,8 +101,8 @@ impl Host {
         with(|kernel| kernel.network.reset_streams(self));
     }
 
-    /// Changes the source address of sockets that are not bound to a specific address, like a NAT rebinding. Packets to
-    /// the old address are lost.
+    /// Changes the source address of sockets that are not bound to a specific address, like a NAT rebinding. TCP
+    /// connections to other hosts are reset, and packets to ephemeral ports at the old address are lost.
     pub fn change_address(self) {
         with(|kernel| kernel.network.change_address(self));
     }

@@ -1,4 +1,5 @@
-//! The kernel's bounds and costs, with their reasons. Times are virtual nanoseconds unless they are a `Duration`.
+//! The kernel's limits and simulated durations, with their reasons. Times are virtual nanoseconds unless they are a
+//! `Duration` or name another unit.
 
 use std::time::Duration;
 
@@ -66,5 +67,6 @@ pub(crate) const UNACKNOWLEDGED_TIMEOUT: u64 = 924 * SECOND;
 pub(crate) const SECTOR_BYTES: u64 = 512;
 /// The default mean duration of a sync, as on an SSD.
 pub(crate) const SYNC_TIME: Duration = Duration::from_millis(1);
-/// The capacity that every simulated disk reports, regardless of the real disk. Half of it is reported as free.
+/// The capacity that every simulated disk reports, regardless of the real disk. Half of it is reported as free, unless
+/// the disk's state is `Full`.
 pub(crate) const DISK_BYTES: u64 = 200 << 30;

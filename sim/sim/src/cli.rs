@@ -29,10 +29,10 @@ pub(crate) enum Command {
     /// rows must be a header with a `timestamp` column. Rows are reported oldest first, with the timestamp as unparsed
     /// text.
     ///
-    /// A column is reported as numbers if its first value is a number, and otherwise as strings. Columns with leading
-    /// zeros or with integers beyond +-2^52, such as SIM or article numbers, are treated as ids and also reported as
-    /// strings. An empty cell, `n/a` or `NaN` leaves the property unchanged. Unnamed columns are skipped, and so are
-    /// rows without a measurement.
+    /// A column is reported as numbers if its first value or most of its values are numbers, and otherwise as strings.
+    /// Columns with leading zeros or with integers beyond +-2^52, such as SIM or article numbers, are treated as ids
+    /// and also reported as strings. An empty cell, `n/a` or `NaN` leaves the property unchanged. Unnamed columns are
+    /// skipped, and so are rows without a measurement.
     ///
     /// Files are validated before anything is reported. Text in a numeric column, a row with the wrong number of cells,
     /// or a timestamp in a different format (as in a totals row) is an error, shown with file and line. If the invalid

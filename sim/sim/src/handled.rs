@@ -1,5 +1,5 @@
-//! Records how the user handled dead letters. The outbox only knows that they are gone, but a replay's count of refused
-//! rows depends on whether they were replayed or discarded.
+//! Records how the user handled dead letters. The outbox does not record why a letter was removed, but a CSV replay's
+//! count of refused rows depends on whether the letter was replayed or discarded.
 //!
 //! The record is durable **before** the letters are touched. A crash in between leaves letters that are recorded but
 //! still in the outbox. Such letters count as unhandled.

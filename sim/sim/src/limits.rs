@@ -12,7 +12,8 @@ pub const BEGINNING_ROWS_MAX: u64 = 16;
 pub const ROWS_AT_ONCE_MAX: usize = 256;
 /// Maximum numeric `--rate`, in rows per second. For a higher rate, use `max`.
 pub const RATE_MAX: f64 = 1e9;
-/// Maximum lag that a paced replay makes up in one burst after a stall, such as a full outbox or a suspended laptop.
+/// Maximum lag behind its rate that a paced replay catches up in one burst after a stall, such as a full outbox or a
+/// suspended laptop.
 pub const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 /// Interval at which a paced replay checks how many rows are due.
 pub const PACE_TICK: Duration = Duration::from_millis(5);

@@ -22,7 +22,7 @@ pub(crate) const SAID_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GatewayStatusLine {
     pub(crate) connected: bool,
-    /// The gateway that relays this gateway's connection.
+    /// The gateway that relays this gateway's connection, if any.
     pub(crate) through: Option<String>,
     pub(crate) attached: u64,
     /// A device that is not attached although the gateway is connected.

@@ -141,7 +141,7 @@ impl TestNetwork {
         state.cut_links.clear();
     }
 
-    /// Number of packets received so far, in both directions.
+    /// Number of packets that the wires have received so far, in both directions, including dropped packets.
     pub fn packets(&self) -> u64 {
         self.state.lock().packets
     }

@@ -116,7 +116,7 @@ impl Mailbox {
         self.tried.lock().clone()
     }
 
-    /// The messages so far, in order of arrival.
+    /// The messages accepted so far, in order of arrival.
     pub fn received(&self) -> Vec<Mail> {
         self.received.lock().clone()
     }

@@ -75,7 +75,7 @@ impl Receiver {
         *self.rejected_text.lock() = Some(text.to_owned());
     }
 
-    /// The requests so far, in order of arrival.
+    /// The requests accepted so far, in order of arrival.
     pub fn received(&self) -> Vec<Received> {
         self.received.lock().clone()
     }

@@ -23,7 +23,7 @@ pub const MESSAGES: &str = "webhook messages";
 /// Name of the rare event that is recorded when a message is delivered again. Redelivery is allowed.
 pub const REPEATED: &str = "duplicate alarm";
 
-/// The rules to define.
+/// The parameters of the workload's alarm rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// The number of rules.

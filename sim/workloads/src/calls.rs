@@ -1,8 +1,8 @@
 //! A counter, implemented as a behaviour, that is called through every node and through a gateway. **The calls are
-//! linearizable, each reply corresponds to exactly one effect, and a refused call has no effect.**
+//! linearizable, each reply to `add` corresponds to exactly one effect, and a refused call has no effect.**
 //!
-//! While the count is odd, the counter refuses even-numbered calls, so a refusal depends on when an attempt runs. The
-//! counter's state lists the number of the call that caused each increment.
+//! While the count is odd, the counter refuses even-numbered `add` calls, so a refusal depends on when an attempt runs.
+//! The counter's state lists the number of the call that caused each increment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

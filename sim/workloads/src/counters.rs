@@ -126,7 +126,7 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
     });
 }
 
-/// Checks a store's twins, page by page, until a request fails.
+/// Checks a store's twins, page by page. Stops after the last page or at the first failed request.
 fn check_list(office: &Office, store: &str, devices: &[&Device]) -> Option<()> {
     let known: BTreeMap<&str, _> =
         devices.iter().map(|device| (device.id.as_str(), (device, device.known()))).collect();

@@ -1,4 +1,5 @@
-//! MQTT devices that connect through any node. A counting device retries each message until it receives a PUBACK.
+//! MQTT devices that connect through any node. A device that reports a counter retries each report until it receives a
+//! PUBACK.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

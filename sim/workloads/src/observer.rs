@@ -54,7 +54,8 @@ impl Observer {
         }
     }
 
-    /// Describes each promised event that has not arrived.
+    /// Describes each promised event that has not arrived. Returns an empty list if a removed cell may have lost
+    /// events.
     fn missing_events(&self) -> Vec<String> {
         let mut missing = Vec::new();
         for twin in self.twins.values().filter(|_| !self.has_lost_cell) {

@@ -99,8 +99,8 @@ impl Register {
         self.history.lock().completed
     }
 
-    /// Starts a thread that reads and writes through `node`. If that node is a paused leader, it then resumes with
-    /// pending reads that were sent after the new leader's writes.
+    /// Starts a thread that makes one read and then one write through `node`. If `node` is a paused leader, such
+    /// threads ensure that when it resumes, it has pending reads that were sent after the new leader's writes.
     pub fn spawn_client(&'static self, node: usize) {
         std::thread::spawn(move || self.read_and_write(node));
     }

@@ -1,5 +1,5 @@
-//! A device that is replaced and moved between sites (both are called swaps), and ids that two sites create
-//! concurrently. **Each id belongs to one twin, and a swap loses no data.**
+//! A device that is replaced and moved between sites (both operations are called swaps), and twin ids that several
+//! sites race to create. **Each id belongs to one twin, and a swap loses no data.**
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

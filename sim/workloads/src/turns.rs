@@ -92,7 +92,7 @@ struct Comparison {
     sum_error: u64,
     /// Sum of the differences between each device's own count and its number of reports.
     own_error: u64,
-    /// The `lastError` of each twin's behaviour.
+    /// The `lastError` of each twin's behaviour, for the twins that have an error.
     failures: Vec<String>,
 }
 

@@ -7,8 +7,8 @@ use crate::currency::split_amount;
 use crate::sheet::{Cell, CellKind};
 
 impl<'a> Cell<'a> {
-    /// Whether the cell leaves its property unchanged. Data tools write `NaN` for a missing value, whereas `NAN` may be
-    /// a name.
+    /// Whether the cell is empty or a placeholder such as `n/a`, and so leaves its property unchanged. `NaN` and `nan`
+    /// are placeholders, since data tools write them for a missing value, but `NAN` may be a name.
     pub(crate) fn is_placeholder(self) -> bool {
         let is_word = ["n/a", "null"].iter().any(|word| word.eq_ignore_ascii_case(self.text))
             || matches!(self.text, "NaN" | "nan");
@@ -82,7 +82,7 @@ impl<'a> Cell<'a> {
         self.boolean().or_else(|| self.either_of(&[("1", "0"), ("yes", "no"), ("ja", "nein"), ("oui", "non")]))
     }
 
-    /// Is this a code that only looks like a number: `007`, `+4930123`, `12E3`, or a barcode?
+    /// Returns true if the cell is a code that only looks like a number: `007`, `+4930123`, `12E3`, or a barcode.
     pub(crate) fn is_code(self) -> bool {
         let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let text = self.text;
@@ -91,7 +91,7 @@ impl<'a> Cell<'a> {
             || text.split_once(['e', 'E']).is_some_and(|(before, after)| is_digits(before) && is_digits(after))
     }
 
-    /// Is this a number with a currency or in cents, such as `2,49 €`, `USD 3` or `99 ct`?
+    /// Returns true if the cell is a number with a currency or in cents, such as `2,49 €`, `USD 3` or `99 ct`.
     pub(crate) fn is_amount(self) -> bool {
         let cents = self.text.strip_suffix("ct").map(str::trim);
         self.currency().is_some() || cents.is_some_and(|text| Cell { text, ..self }.spelling().is_some())
@@ -135,7 +135,7 @@ fn is_dashes(text: &str) -> bool {
     text.chars().count() <= 3 && text.chars().all(is_dash)
 }
 
-/// Is this a UPC, EAN-13 or GTIN-14 with its check digit?
+/// Returns true if `digits` is a UPC, EAN-13 or GTIN-14 with a valid check digit.
 fn is_barcode(digits: &str) -> bool {
     let weighted =
         digits.bytes().rev().zip([1, 3].into_iter().cycle()).map(|(digit, weight)| u32::from(digit - b'0') * weight);

@@ -46,7 +46,7 @@ impl UnpackedFile {
     /// If the file is a workbook, parses it in a child process of `program`. Dropping the future kills the child.
     ///
     /// # Errors
-    /// The child could not be started.
+    /// The child could not be started, or reading its output or exit status failed.
     pub async fn unpack(bytes: Vec<u8>, options: &ListOptions, program: &Path) -> io::Result<Self> {
         if !workbook::is_workbook(&bytes) {
             return Ok(Self(Unpacked::Csv(bytes)));

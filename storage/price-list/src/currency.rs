@@ -5,7 +5,7 @@
 const CURRENCIES: &str = "EUR USD GBP CHF CAD AUD NZD JPY CNY HKD SGD INR KRW SEK NOK DKK ISK PLN CZK HUF RON BGN RSD TRY UAH RUB ILS AED SAR \
     ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs RM 円 元";
 
-/// Is this the sign or the name of a currency?
+/// Returns true if `text` is a currency's sign, code or abbreviation.
 pub fn is_currency(text: &str) -> bool {
     let is_sign = |c| matches!(c, '£' | '¥' | '฿' | '￥' | '\u{20a0}'..='\u{20c0}');
     // A country code may precede the dollar sign, as in `US$` and `R$`.

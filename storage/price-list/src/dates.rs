@@ -11,7 +11,7 @@ use crate::sheet::{Cell, CellKind};
 const MONTHS: &str = "jan janv ene gen,feb févr,mar mär mrz märz mars mrt,apr avr abr,may mai mag mei,jun juni juin giu,jul juli juil lug,\
     aug août ago,sep sept set,oct okt ott,nov,dec dez déc dic";
 
-/// Is this a time of day, or a date such as `2027-01-05`, `5.1.2027` or `1/5/27`, with or without a time?
+/// Returns true for a time of day, or for a date such as `2027-01-05`, `5.1.2027` or `1/5/27`, with or without a time.
 pub(crate) fn is_date_or_time(text: &str) -> bool {
     let head = text.split(['T', ' ']).next().unwrap_or_default();
     let Some(separator) = head.chars().find(|c| !c.is_ascii_digit()) else { return false };
@@ -51,7 +51,7 @@ pub(crate) fn is_short_date(text: &str) -> bool {
         .any(|(number, month)| number.len() <= 2 && number.parse::<u8>().is_ok() && is_month(month))
 }
 
-/// Is this the abbreviation of a month?
+/// Returns true if `word` is the abbreviation of a month.
 pub(crate) fn is_month(word: &str) -> bool {
     let word = word.to_lowercase();
     MONTHS.split([' ', ',']).any(|known| known == word)

@@ -54,9 +54,9 @@ pub struct HeldValues {
     pub(crate) other_case: Option<Vec<Box<str>>>,
     /// The path of an existing property whose name differs from the column's by a typo.
     pub(crate) similar: Option<Vec<Box<str>>>,
-    /// The id of a twin that holds or reports a date or a time as text, followed by that value in parentheses:
-    /// `label-1 (2027-01-05)`. The value has no field of its own, because earlier releases refuse a summary with more
-    /// fields.
+    /// The id of a twin that holds or reports a date or a time as text. If the value could be parsed, it follows in
+    /// parentheses: `label-1 (2027-01-05)`. The value has no field of its own, because earlier releases refuse a
+    /// summary with more fields.
     pub(crate) dated_twin: Option<String>,
     /// The magnitude of the numbers, including numbers held as text.
     #[serde(default)]

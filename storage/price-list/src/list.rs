@@ -86,7 +86,7 @@ impl PriceList {
         self.value_columns().map(|(_, field)| field.clone()).collect()
     }
 
-    /// The number of rows.
+    /// The number of rows that set at least one value and were not rejected.
     pub fn row_count(&self) -> usize {
         self.rows.len()
     }

@@ -62,7 +62,7 @@ pub(crate) fn without_time(text: &str) -> &str {
     starts.find(|start| !text[..*start].ends_with('.')).map_or(text, |start| &text[..start])
 }
 
-/// Is this a time of day without a date?
+/// Returns true if `text` is a time of day without a date.
 pub(crate) fn is_time(text: &str) -> bool {
     is_date_or_time(text) && text.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with(':')
 }
@@ -80,13 +80,13 @@ pub(crate) fn has_time_form(text: &str, held: &str) -> bool {
     has_zone == usually_has_zone && (own == usual || own == usual.replacen("9:", "99:", 1))
 }
 
-/// Is this a date as in ISO 8601, with or without a time?
+/// Returns true if `text` is an ISO 8601 date, with or without a time.
 pub(crate) fn is_iso_date(text: &str) -> bool {
     let date = without_time(text);
     date.len() == 10 && NumericDate::parse(date).is_some_and(|date| date.form == ('-', true))
 }
 
-/// Could this be a time, or a date in any regional form: `5.1.27`, `5-Jan-27`, `January 5, 2027`?
+/// Returns true if `text` could be a time, or a date in any regional form: `5.1.27`, `5-Jan-27`, `January 5, 2027`.
 pub(crate) fn may_be_date(text: &str) -> bool {
     let numbers = || text.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
     let has_month = || text.split(|c: char| !c.is_alphabetic()).any(is_month);

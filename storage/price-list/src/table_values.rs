@@ -15,7 +15,7 @@ use crate::typing::{convert, decimal_mark};
 /// Minimum number of digits at which a whole number counts as a barcode or a serial number.
 const CODE_DIGITS_MIN: usize = 8;
 
-/// The parsed value of a cell, or `Ok(None)` if the cell is empty.
+/// The parsed value of a cell, or `Ok(None)` if the cell is empty or a placeholder such as `-`.
 pub type CellValue = Result<Option<Value>, ListProblem>;
 
 /// A cell, with its text normalised for parsing as a number.
@@ -56,7 +56,8 @@ impl<'a> NumberCell<'a> {
     }
 }
 
-/// Infers a column's type from its cells alone. Returns `None` if the column mixes numbers and text.
+/// Infers a column's type from its cells alone. Returns `None` if the column mixes numbers and text, except that a
+/// column with any code (such as `007`) or with mostly words is `Text`.
 fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
     let is_code = |cell: Cell<'_>| {
         let is_long = cell.text.len() >= CODE_DIGITS_MIN;

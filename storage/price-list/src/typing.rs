@@ -32,7 +32,7 @@ pub struct ColumnReading {
     pub property: Option<String>,
     /// The type of a value column, and the source that determined the type: `option`, `twins` or `cells`.
     pub value_type: Option<(ColumnType, &'static str)>,
-    /// Do all of the column's numbers have the same currency?
+    /// Whether all of the column's numbers have the same currency.
     pub(crate) has_currency: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct ColumnEvidence<'a, I> {
     pub(crate) held: &'a HeldValues,
     /// The cells that have a value, in the rows that select a twin.
     pub(crate) cells: I,
-    /// The column's cells in all rows.
+    /// The cells that have a value, in all rows.
     pub(crate) all_cells: I,
     pub(crate) decimal: Option<DecimalSeparator>,
     /// Whether the file leaves numbers unquoted, so that a quoted cell can be taken as text.

@@ -12,7 +12,7 @@ pub enum SmallFileError {
     /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The path names something other than a file.
+    /// The path names something other than a regular file.
     #[error("the path is a {kind}, but must be a regular file (or a link to one)")]
     NotAFile {
         /// The kind of object at the path.
@@ -50,8 +50,9 @@ impl From<SmallFileError> for io::Error {
     }
 }
 
-/// Reads a regular file of at most `bytes_max` bytes, and strips any byte-order mark. Does not rely on the length in
-/// the file's metadata, since a file may grow, and some files report no length.
+/// Reads a regular file of at most `bytes_max` bytes. Strips any byte-order mark, and converts UTF-16 that has such a
+/// mark to UTF-8. Does not rely on the length in the file's metadata, since a file may grow, and some files report no
+/// length.
 pub fn read_small_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFileError> {
     unmarked(read_small_bytes(path, bytes_max)?)
 }
@@ -66,8 +67,8 @@ pub fn read_small_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileE
     text(read_small_file(path, bytes_max)?)
 }
 
-/// Reads at most `bytes_max` bytes from a path given on the command line: a file, a terminal, or an open pipe such as a
-/// shell's `<(...)`. Refuses a named pipe instead of blocking on it.
+/// Reads a path given on the command line: a file, a terminal, or an open pipe such as a shell's `<(...)`. Fails if the
+/// content exceeds `bytes_max` bytes. On Linux, refuses a named pipe instead of blocking on it.
 pub fn read_given_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFileError> {
     let file_type = fs::metadata(path)?.file_type();
     if file_type.is_dir() {

@@ -13,8 +13,9 @@ const SYSTEM_FILES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Returns the path and content of the PEM file of trusted certificates, up to `bytes_max` bytes. Uses the file named
-/// by the first of `variables` that is set, or else the system's file. The error names the file, or the paths searched.
+/// Returns the path and content of the PEM file of trusted certificates, which must not exceed `bytes_max` bytes. Uses
+/// the file named by the first of the environment variables `variables` that is set, or else the system's file. The
+/// error names the file, or the paths searched.
 pub fn trusted_certificates(variables: &[&str], bytes_max: u64) -> io::Result<(PathBuf, Vec<u8>)> {
     let named = variables.iter().find_map(|name| std::env::var_os(name).filter(|value| !value.is_empty()));
     let file =

@@ -114,7 +114,7 @@ impl StorageBudgets {
         self.dirty_bytes_max
     }
 
-    /// Budget of [`Self::log_bytes`].
+    /// Budget of [`Self::log_bytes`], including the extra allowance for replicas that are catching up from a snapshot.
     pub fn log_bytes_max(&self) -> u64 {
         self.log_bytes_max.saturating_add(self.log_catch_up_bytes_max.load(Ordering::Relaxed))
     }
@@ -157,7 +157,7 @@ impl StorageBudgets {
         self.admit_within(more_bytes, self.space.pressure(), self.dirty_bytes_max, self.log_bytes_max())
     }
 
-    /// Like [`Self::admit`], but with the extra headroom that only alarms may use.
+    /// Like [`Self::admit`], but also allows the extra headroom that is reserved for alarms.
     pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Backpressure> {
         let with_reserve = |max_bytes: u64| max_bytes.saturating_add(max_bytes / ALARM_HEADROOM_PART);
         let dirty_bytes_max = with_reserve(self.dirty_bytes_max);
@@ -255,7 +255,7 @@ impl StorageBudgets {
     }
 }
 
-/// Lowers the log's budget to suit a disk with `room_bytes` available, if that is known.
+/// Returns the log's budget: `wanted_bytes`, lowered to suit a disk with `room_bytes` available, if that is known.
 pub(crate) fn log_budget_on_disk(wanted_bytes: u64, room_bytes: Option<u64>) -> u64 {
     room_bytes.map_or(wanted_bytes, |room| wanted_bytes.min((room / LOG_DISK_PART).max(LOG_BYTES_FLOOR)))
 }

@@ -69,7 +69,7 @@ impl ClusterFeature {
     pub const CELL_WITHIN: Self = Self::named("cell-within");
     /// Moving replicas off nodes that stay in the cluster. A replica may later move back.
     ///
-    /// A cell's row gains a fourth voter and the replica that is leaving.
+    /// A cell's row may list a fourth voter, and names the replica that is leaving.
     pub const REPLICA_MOVES: Self = Self::named("replica-moves");
     /// Nodes that hand over their replicas and votes before they are removed.
     ///
@@ -147,7 +147,7 @@ impl ClusterFeature {
         self.name
     }
 
-    /// Is the feature announced and recorded by name, rather than implied by a format number?
+    /// Whether the feature is announced and recorded by name, rather than implied by a format number.
     pub const fn is_named(self) -> bool {
         self.format >= FORMAT_NAMED_FEATURES
     }

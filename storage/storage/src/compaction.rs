@@ -40,7 +40,7 @@ pub struct CompactionOutcome {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompactionError {
-    /// A data file is missing or empty, so no node has run in this directory.
+    /// A data file is missing or empty, as in a directory where no node has run.
     #[error("{path} is missing or empty; give the data directory of a stopped node")]
     Missing {
         /// The missing or empty data file.
@@ -57,10 +57,10 @@ pub enum CompactionError {
     /// The files cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The copy of a file failed.
+    /// Copying a file, or renaming the copy into place, failed.
     #[error("failed to compact {path}: {cause}; no data was changed. The disk needs room for a copy of the live data")]
     Copy {
-        /// The file.
+        /// The file that was being compacted.
         path: PathBuf,
         /// The error of the disk or the database.
         cause: redb::Error,

@@ -13,8 +13,8 @@ use crate::state::{SnapshotData, StateMachine};
 
 pub use openraft;
 
-/// Identifies a replica of a group. A node gets a fresh id each time it joins, never its node id: a wiped node that
-/// returned with its old id could elect itself alone.
+/// Identifies a replica of a group. A node gets a fresh replica id each time it joins. The node id is not used, because
+/// a wiped node that returned with its old replica id could elect itself alone.
 pub type ReplicaId = u64;
 
 /// Identifies a node, for the lifetime of its data directory.

@@ -74,7 +74,7 @@ pub enum EntryChange {
     Batch(Arc<Vec<RowChange>>),
 }
 
-/// The reason why an entry was refused before it was proposed.
+/// The reason why an entry's rows are invalid. Checked when a batch is built, and when an entry is decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The batch is too large.

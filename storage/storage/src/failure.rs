@@ -47,7 +47,7 @@ impl fmt::Display for DataFileKind {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{file} failed: {cause}; no further writes are acknowledged: {}", self.advice())]
 pub struct StorageFailure {
-    /// The file.
+    /// The file that failed.
     pub file: DataFileKind,
     /// The error from the disk or the file format.
     pub cause: String,

@@ -41,8 +41,8 @@ pub const PACE_ROWS: u64 = 256;
 pub const PACE_REST_MAX: Duration = Duration::from_millis(5);
 /// Idle time of the log thread after which it starts a round just to write pending committed ids and purges.
 pub const LOG_IDLE_FLUSH_AFTER: Duration = Duration::from_millis(100);
-/// Log size above which the entries that a durable checkpoint covers are purged. Purging keeps startup after a crash
-/// fast, since it scans the whole log.
+/// Size of a group's log above which the entries that a durable checkpoint covers are purged. Half of the log's budget
+/// applies instead, if that is smaller. Purging keeps startup after a crash fast, since startup scans the whole log.
 pub const LOG_PURGE_BYTES: u64 = 8 * 1024 * 1024;
 /// Maximum number of commands in one log round. Reaching it starts a round even if no command forces one.
 pub const ROUND_COMMANDS_MAX: usize = 4096;
@@ -95,7 +95,8 @@ pub const LOG_CHECKPOINT_PERMILLE: u64 = 250;
 pub const LOG_HURRY_PERMILLE: u64 = 375;
 /// Default budget for the unpurged log. Bounds disk usage, and the replay at the next start.
 pub const LOG_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// The log's budget is at most 1/N of the disk space that is free at startup.
+/// The log's budget is at most 1/N of the disk space available to the log at startup (free space plus the existing
+/// log), unless that is below `LOG_BYTES_FLOOR`.
 pub const LOG_DISK_PART: u64 = 4;
 /// Lower bound, in bytes, to which the log's budget may be reduced on a small disk.
 pub const LOG_BYTES_FLOOR: u64 = 256 * 1024 * 1024;
@@ -157,7 +158,7 @@ pub const LEFTOVER_ROWS_DELETED: usize = 16 * 1024;
 
 /// Maximum number of rows that one scan returns.
 pub const SCAN_ROWS_MAX: usize = 4096;
-/// Maximum total size of the keys and values that one scan returns.
+/// Total size of keys and values at which a scan stops. The scan's last row may exceed it.
 pub const SCAN_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum number of families in one join, enough for a twin's document.
@@ -180,7 +181,7 @@ pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 pub const BACKUP_CHANGED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Memory that a changed row's key costs besides its bytes: its tree slot and the allocation.
 pub const BACKUP_CHANGED_ROW_OVERHEAD_BYTES: u64 = 56;
-/// Once the changed keys take 1/N of `BACKUP_CHANGED_BYTES_MAX`, every second chunk of a backup rereads changed rows.
+/// Once the changed keys use 1/N of `BACKUP_CHANGED_BYTES_MAX`, every other chunk of a backup rereads changed rows.
 pub const BACKUP_REREAD_DIVISOR: u64 = 4;
 /// Number of rows in a backup chunk that rereads changed rows: about as many as in a normal chunk.
 pub const BACKUP_REREAD_ROWS: usize = 640;

@@ -40,8 +40,8 @@ impl LogBudget {
         self.node.log_share_bytes()
     }
 
-    /// Bytes by which the log exceeds half of [`Self::bytes_max`]. The log may normally grow to that size between two
-    /// checkpoints.
+    /// Bytes by which the log exceeds half of [`Self::bytes_max`]. Between two checkpoints, the log may normally grow
+    /// to half of that limit.
     pub fn excess_bytes(&self) -> u64 {
         self.bytes().saturating_sub(self.bytes_max() / 2)
     }

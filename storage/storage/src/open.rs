@@ -49,7 +49,7 @@ const FORMAT: TableDefinition<'static, &str, u32> = TableDefinition::new("format
 /// The table that names the node to which the file belongs. Files of earlier releases have no such table until a node
 /// claims them.
 const NODE: TableDefinition<'static, &str, &str> = TableDefinition::new("file_of_node");
-/// Key of the table's only row.
+/// Key of the only row in `NODE`.
 const NODE_ID: &str = "id";
 
 fn kind(file: DataFileKind) -> &'static str {

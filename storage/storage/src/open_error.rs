@@ -36,7 +36,7 @@ pub enum OpenError {
         /// Whether this is a first start, so that another data directory could be chosen.
         is_first: bool,
     },
-    /// Another process holds the file.
+    /// Another process holds the file's lock.
     #[error("{path} is in use by another process: stop the other node, or give this node its own data directory")]
     InUse {
         /// The file.

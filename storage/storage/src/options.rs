@@ -31,8 +31,8 @@ pub struct StorageOptions {
     pub log_bytes_max: u64,
     /// Free disk space below which only alarms are admitted, see [`crate::Backpressure::Disk`].
     pub disk_reserve_bytes: u64,
-    /// The key for encryption at rest, and whether to use it. Encryption can be enabled only when a directory is
-    /// created, and such a directory cannot be opened without the key.
+    /// The key for encryption at rest, and whether to encrypt new files; `None` if no key was given. Encryption can be
+    /// enabled only when a directory is created, and such a directory cannot be opened without the key.
     pub seal: Option<SealOptions>,
 }
 

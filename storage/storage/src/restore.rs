@@ -34,7 +34,7 @@ pub enum RestoreError {
     /// A file cannot be created.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A file cannot be written.
+    /// A file cannot be written, or rows that were written cannot be read back.
     #[error("cannot write {path}: {cause}; make room on the disk, empty the directory and restore again")]
     Write {
         /// The file.
@@ -114,7 +114,7 @@ impl Restorer {
         self.read(family, |table, _| table.len())
     }
 
-    /// Reads the next page of keys after `after` in a group's family. Empty at the end.
+    /// Reads the next page of keys after `after` in a group's family. Returns an empty page if no keys are left.
     pub fn keys(&mut self, group: CellId, family: Family, after: &[u8]) -> Result<Vec<Bytes>, RestoreError> {
         let mut from = Vec::new();
         state::put_row_key(&mut from, group.get(), after);

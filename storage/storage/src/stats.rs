@@ -82,11 +82,11 @@ impl InProgressTimer {
 pub struct StorageStats {
     /// Log rounds (group commits), each with one sync of the journal.
     pub rounds: StatCounter,
-    /// Log append calls that were committed by log rounds. One call may carry several entries.
+    /// Log append calls that log rounds have made durable. One call may carry several entries.
     pub appends: StatCounter,
-    /// Entries that were committed by rounds.
+    /// Entries that log rounds have made durable.
     pub entries: StatCounter,
-    /// Encoded bytes of the entries that were committed by rounds.
+    /// Encoded bytes of the entries that log rounds have made durable.
     pub entry_bytes: StatCounter,
     /// Timer of the log round that is currently being written.
     pub round_under_way: InProgressTimer,

@@ -73,7 +73,8 @@ impl ChecksummedFile {
         self.file.write(HEADER_AT, &[&header_sum(header), header].concat())
     }
 
-    /// Returns the number of the first page of a byte range, and how many pages the range covers.
+    /// Returns the number of the first page of a byte range, and how many pages the range covers. Fails if the range is
+    /// not page-aligned, or starts at the header page.
     fn pages(offset: u64, bytes: usize) -> io::Result<(u64, u64)> {
         let bytes = bytes as u64;
         if offset == 0 || !offset.is_multiple_of(PAGE_BYTES) || !bytes.is_multiple_of(PAGE_BYTES) {

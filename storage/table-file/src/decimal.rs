@@ -99,7 +99,7 @@ fn usual(cell: &str) -> Option<String> {
     }
 }
 
-/// Removes the thousands separators. `None`: the digits are not in groups of three.
+/// Removes the thousands separators. `None`: the digits are not in groups of three, or begin with a zero.
 fn ungrouped(whole: &str, mark: char) -> Option<String> {
     let (first, rest) = whole.split_once(mark)?;
     let is_first = (1..=3).contains(&first.len()) && !first.starts_with('0');

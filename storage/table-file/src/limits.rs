@@ -14,7 +14,7 @@ pub const HEAD_ROWS_MAX: usize = 200;
 pub const RECODED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of bytes of non-ASCII lines that are sampled to detect the code page.
 pub(crate) const DETECTED_BYTES_MAX: usize = 256 << 10;
-/// Rows held in memory at once when a table is read backwards.
+/// Maximum number of rows held in memory at once when a table is read backwards.
 pub const BLOCK_ROWS: usize = 4096;
 /// Approximate size limit, in bytes, of a block of rows held in memory when a table is read backwards.
 pub const BLOCK_BYTES: u64 = 1024 * 1024;

@@ -25,7 +25,8 @@ pub struct TableStart {
 /// The beginning of a text, which contains the header.
 struct TableHead {
     bytes: Vec<u8>,
-    /// Offset of the first line, or of the line after Excel's separator hint (`sep=;`) if there is one.
+    /// Offset at which the search for rows starts: 0, or the end of the line with Excel's separator hint (`sep=;`) if
+    /// there is one.
     from: usize,
     /// The separator that a `sep=` line specifies.
     separator: Option<u8>,
@@ -37,7 +38,8 @@ impl TableStart {
         self.byte
     }
 
-    /// Finds the header row, below any titles and comments, by the predicate `is_header`. `None`: there is no header.
+    /// Finds the header row, below any titles and comments, by the predicate `is_header`. `None`: no header was found
+    /// within `HEAD_ROWS_MAX` rows and `HEAD_BYTES_MAX` bytes.
     ///
     /// # Errors
     /// The text cannot be read, or its first row is too long.

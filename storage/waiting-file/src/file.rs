@@ -15,11 +15,11 @@ pub trait FreeSpace: Debug + Send + Sync + 'static {
     /// Called when a write or a resize fails because the disk is full. Waits briefly, and returns whether to retry.
     fn wait(&self) -> bool;
 
-    /// Called after every successful write, so it must be very cheap.
+    /// Called after every successful write or resize (except `set_len_if_it_fits`), so it must be very cheap.
     fn went_through(&self);
 
-    /// Returns whether the file is being closed, in which case all other operations on it must fail. Called for every
-    /// operation, so it must be very cheap.
+    /// Returns whether the file is being closed, in which case the backend's reads, writes, resizes and syncs fail.
+    /// Called for each of these operations, so it must be very cheap.
     fn is_over(&self) -> bool {
         false
     }

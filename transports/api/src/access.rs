@@ -45,7 +45,8 @@ pub struct Token {
     /// The only site that the token can access; absent if it can access a group of sites, or all sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// The condition that selects the token's group of sites.
+    /// The condition that selects the token's group of sites; absent if the token is not restricted to a group of
+    /// sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sites: Option<String>,
     /// The sites that currently belong to the token's group of sites. Returned only for the caller's own token and for

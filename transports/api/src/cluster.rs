@@ -227,7 +227,7 @@ pub struct Cell {
     /// the cell `first`.
     #[serde(default)]
     pub replicas: std::collections::BTreeMap<String, String>,
-    /// For how long the cell has had no leader; null if it has one.
+    /// How long the cell has been without a leader, in seconds; null if it has a leader.
     pub leaderless_seconds: Option<u64>,
     /// Whether the cell cannot elect a leader because too few of its voters respond. During a membership change, the
     /// former voters count too.

@@ -66,7 +66,7 @@ pub struct Tunnel {
     pub tunnel: String,
 }
 
-/// The result of using a tunnel.
+/// The data read from a tunnel.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TunnelData {

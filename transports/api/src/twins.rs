@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Author of a change: a person, a token, a policy, a rule, or a client of AWS's device shadows.
+/// Author of a change, such as a person, a token, a policy, a rule, a behaviour, or a client of AWS's device shadows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = HistoryAuthor))]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
@@ -21,7 +21,7 @@ pub struct Author {
     /// Name of the policy that signed a request to the Azure service API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Id of the bulk change, started by the token or policy, that this write was part of.
+    /// Id of the bulk change that this write was part of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<String>,
     /// Name of the rule that made the change.
@@ -33,7 +33,7 @@ pub struct Author {
     /// Name of the behaviour that made the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behaviour: Option<String>,
-    /// Names of the templates that gave a new twin its values.
+    /// Names of the templates that gave a new twin its initial values, separated by commas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
     /// MQTT client id of the AWS shadow client, as chosen by the client.

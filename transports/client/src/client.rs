@@ -24,7 +24,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Validates the options without connecting. Fails with [`Error::Invalid`].
+    /// Creates a client without connecting. Fails with [`Error::Invalid`] if the options are invalid.
     pub fn new(options: Options) -> Result<Self, Error> {
         if options.urls.any_https() && options.ca.is_none() {
             return Err(Error::Invalid(

@@ -10,7 +10,7 @@ use crate::urls::Urls;
 #[derive(Debug)]
 pub(crate) struct NodeSelector {
     pub(crate) urls: Urls,
-    /// Index of the node that answered last.
+    /// Index of the node to try first: the node that responded last, unless `rotate` has been called since.
     current: AtomicUsize,
 }
 
@@ -19,7 +19,7 @@ impl NodeSelector {
         Self { urls, current: AtomicUsize::new(0) }
     }
 
-    /// The URL of the node that responded last, or initially the first URL.
+    /// The URL of the node that the next round of attempts starts with.
     pub(crate) fn current(&self) -> &str {
         &self.urls.as_slice()[self.current.load(Ordering::Relaxed)]
     }

@@ -68,8 +68,8 @@ impl Problem {
         problem
     }
 
-    /// Whether a later retry may succeed. False for storage failures, which persist across restarts, and for a query
-    /// that may have crashed its node.
+    /// Whether the status is 429 or 503, so that a later retry may succeed. False, however, for storage failures, which
+    /// persist across restarts, and for a query that may have crashed its node.
     pub fn is_transient(&self) -> bool {
         matches!(self.status, 429 | 503) && !self.is("storage-failed") && !self.is(QUERY_INTERRUPTED)
     }

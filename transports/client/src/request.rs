@@ -90,8 +90,8 @@ impl Request {
         self
     }
 
-    /// Sets an `Idempotency-Key`, for routes that accept one. [`Key::Generated`] is generated here, and reused whenever
-    /// this request is sent.
+    /// Sets an `Idempotency-Key`, for routes that accept one. For [`Key::Generated`], this call generates the key,
+    /// which is reused whenever this request is sent.
     pub fn key(mut self, key: &Key) -> Self {
         self.safety = key.into();
         self

@@ -136,7 +136,7 @@ fn unknown_outcome(request: &Request) -> &'static str {
     }
 }
 
-/// Returns whether the error occurred before the request was sent.
+/// Returns true if the error proves that the request was not sent.
 fn never_sent(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,

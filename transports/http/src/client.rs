@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::limits::BUFFER_BYTES_MAX;
 
 /// Sets up an HTTP/1.1 connection over `stream`. Returns the request sender and the future that drives the connection,
-/// which the caller must spawn. Connection errors surface in the response.
+/// which the caller must spawn. A connection error is reported when a request is sent or its response is read.
 pub async fn handshake<S, B>(stream: S) -> hyper::Result<(SendRequest<B>, impl Future<Output = ()>)>
 where
     S: AsyncRead + AsyncWrite + Unpin,

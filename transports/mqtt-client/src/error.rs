@@ -64,7 +64,7 @@ pub struct Refusal {
     pub topic: String,
     /// The name of the reason code.
     pub code: String,
-    /// The broker's unsanitized explanation, which may be empty.
+    /// The broker's unsanitized explanation, or the client's own explanation of a size limit. May be empty.
     pub reason: String,
     /// Whether the same message would be refused again.
     pub is_permanent: bool,

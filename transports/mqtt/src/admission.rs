@@ -27,16 +27,16 @@ pub(crate) struct LoginEvidence {
     pub(crate) thumbprints: Option<Thumbprints>,
     /// The credentials that were registered for the device at login.
     pub(crate) credentials: DeviceCredentials,
-    /// The expiry time of the device's token.
+    /// The expiry time of the device's SAS token; `None` if the device logged in without one.
     pub(crate) token_ends_at: Option<WallTime>,
     /// The evidence to check against a group credential, if the device's login depends on a group credential.
     pub(crate) group: Option<GroupEvidence>,
 }
 
 impl LoginEvidence {
-    /// Returns the evidence that a group credential must accept, or `None` if the device logged in with its own
-    /// credential. Fails if the login needs a group credential but none can apply. `following` lists the device's
-    /// imported credentials that depend on a group credential.
+    /// Returns the evidence that a group credential must accept, or `None` if the login does not depend on a group
+    /// credential. Fails if the login needs a group credential but no group credential can admit the device.
+    /// `following` lists the imported credentials of the device that depend on a group credential.
     pub(crate) fn group_needed(&self, following: &[Vec<u8>]) -> Result<Option<&GroupEvidence>, &'static str> {
         if matches!(self.credentials.proof, AuthenticationMethod::DerivedKey | AuthenticationMethod::Certificate(_)) {
             return Ok(self.group.as_ref());

@@ -189,8 +189,9 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
 /// Builds an event payload that holds arbitrary bytes as `body` or `bodyBase64`, followed by `members`.
 pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -> Payload {
     let with = |name: &'static str, body| JsonText::object([(name, body)].into_iter().chain(members.iter().cloned()));
-    // Reserve one nesting level for the event that wraps the payload for observers. Allow only half the size limit,
-    // because earlier releases store some payloads as strings, in which every character may need an escape.
+    // Reserve one nesting level for the event that wraps the payload for observers. Keep the body as JSON only up to
+    // half the size limit, because earlier releases store some payloads as strings, in which every character may need
+    // an escape.
     let is_fit = |whole: &JsonText| whole.levels() < NESTING_MAX && whole.as_str().len() <= EVENT_BYTES_MAX / 2;
     let json = JsonText::parse(body, "message").ok().map(|body| with("body", body)).filter(is_fit);
     Payload::Text(json.unwrap_or_else(|| match std::str::from_utf8(body) {

@@ -25,8 +25,9 @@ pub(crate) struct TwinCommandSender<B> {
 }
 
 impl<B: SessionBackend> TwinCommandSender<B> {
-    /// Submits a command and returns the twin's response. Retries while the refusal is temporary. That is safe because
-    /// each command either only reads, is idempotent, or has a sequence number.
+    /// Submits a command and returns the twin's response. Retries after temporary refusals for up to `RETRY_FOR`, and
+    /// then ends the session. Retrying is safe because each command either only reads, is idempotent, or has a sequence
+    /// number.
     pub(crate) async fn ask(
         &self,
         command: TwinCommand,

@@ -138,8 +138,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Records that the device has received `desired` up to `version`. Does not wait for the commit: if the record is
-    /// lost, the change is merely resent.
+    /// Records that the device has received `desired` up to `version`, unless a patch at or before `version` was
+    /// skipped as too large. Does not wait for the commit: if the record is lost, the change is merely resent.
     async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
         if self.first_skipped_patch.is_some_and(|skipped| skipped <= version) {
             return Ok(());

@@ -74,7 +74,8 @@ impl RefusedWills {
     }
 }
 
-/// The wills that were stored before this node became leader. `lead` identifies that period of leadership.
+/// The wills that were stored before this node became leader. `lead` identifies the period of this node's leadership in
+/// which they were loaded.
 #[derive(Debug)]
 struct InheritedWills {
     lead: u64,

@@ -46,7 +46,8 @@ impl MasterKey {
         derived(&self.present, device)
     }
 
-    /// All keys that are accepted for a device: [`Self::keys_of`], and the key derived from the previous master key.
+    /// All keys that are accepted for a device: [`Self::keys_of`] and, if the device uses a derived key, the key
+    /// derived from the previous master key.
     pub(crate) fn accepted_keys_of(&self, device: &TwinId, proof: &AuthenticationMethod) -> Vec<DeviceKey> {
         let former =
             self.former.as_ref().filter(|_| *proof == AuthenticationMethod::DerivedKey).map(|key| derived(key, device));

@@ -82,7 +82,7 @@ pub const RETRY_FOR: Duration = Duration::from_secs(30);
 pub const REASON_CHARS_MAX: usize = 512;
 /// Allowed length of an imported key, in bytes. The same as in Azure IoT Hub.
 pub const KEY_BYTES: RangeInclusive<usize> = 16..=64;
-/// Maximum number of topic filters in one SUBSCRIBE, or in one UNSUBSCRIBE of a device's session.
+/// Maximum number of topic filters in one SUBSCRIBE. Also applies to an UNSUBSCRIBE, except from an AWS client.
 pub const FILTERS_MAX: usize = 8;
 /// How long an AWS client's persistent session outlives its connection under MQTT 3, where a client cannot request a
 /// session expiry interval. Matches AWS's default.
@@ -135,8 +135,8 @@ pub const LOGIN_CHECK_BATCH: usize = 100;
 pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Delay before an AWS client's session retries attaching a thing, after finding that the client is not the device of
-/// any thing, or that a gateway serves the thing. During the delay, the certificate's registration may change, or that
-/// gateway may detach the thing.
+/// any thing, that the thing has no twin in the site, or that another gateway serves the thing. During the delay, the
+/// certificate's registration may change, or that gateway may detach the thing.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Delay before an AWS client's session retries giving each of a thing's shadows its own version.
 pub(crate) const SHADOW_VERSIONS_RETRY_AFTER: Duration = Duration::from_secs(60);

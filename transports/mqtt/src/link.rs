@@ -114,8 +114,8 @@ impl DeviceMailbox {
         }
     }
 
-    /// Dequeues the update that follows version `known`, if there is one. If more updates are queued, sets the flag for
-    /// a changed `desired` again.
+    /// Dequeues the update that follows version `known`, if there is one. If more updates are queued, sets the flag
+    /// that `take_desired` returns, so that the session sends them too.
     pub(crate) fn next_update(&self, known: Version) -> Option<Vec<Op>> {
         let mut waiting = self.waiting.lock();
         let next = waiting.updates.after(known);

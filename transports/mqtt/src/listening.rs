@@ -93,8 +93,8 @@ impl StoredSubscriptions {
         match dialect {
             TopicDialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
             TopicDialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
-            // The delivered version may have been sent only over Azure's topics, so resend it. That is harmless,
-            // because a plain client always gets the whole section.
+            // The delivered version may have been sent only over Azure's topics, so return the default version to force
+            // a resend. Resending is harmless, because a plain client always gets the whole section.
             TopicDialect::Plain if self.subscribes_to_desired(TopicDialect::Azure) => Version::default(),
             TopicDialect::Plain => delivered,
         }

@@ -72,7 +72,7 @@ pub(crate) struct LoginContext<'a> {
 
 impl LoginContext<'_> {
     /// Returns evidence that a group's CA issued the client's certificate for this device, or an error if verification
-    /// failed. Returns `None` if the client has no certificate or no group has a CA.
+    /// failed. Returns `None` if `issued` is `None`, as when the client has no certificate or no group has a CA.
     fn issued_for(&self, device: &TwinId) -> Option<Result<GroupEvidence, String>> {
         Some(self.issued?.clone().and_then(|(name, authorities)| {
             if name != device.as_str() {
@@ -245,8 +245,8 @@ fn model_id(user: &str) -> String {
     given.filter(|id| id.len() <= NOTE_BYTES_MAX).unwrap_or_default()
 }
 
-/// The keep-alive timeout: 1.5 times the client's keep-alive, which is first clamped between `keep_alive_min` and
-/// [`KEEP_ALIVE_MAX`].
+/// The keep-alive timeout: 1.5 times the client's keep-alive interval, which is first clamped between `keep_alive_min`
+/// and [`KEEP_ALIVE_MAX`]. An interval of 0 counts as the maximum.
 pub(crate) fn silence_max(connect: &ConnectPacket, keep_alive_min: Duration) -> Duration {
     let asked = Duration::from_secs(connect.keep_alive_seconds.into());
     let keep_alive = if asked.is_zero() { KEEP_ALIVE_MAX } else { asked.clamp(keep_alive_min, KEEP_ALIVE_MAX) };

@@ -155,8 +155,8 @@ pub struct TlsClient {
     pub certificate: Option<CertificateKey>,
     /// The protocol that ALPN negotiated.
     pub alpn: Option<Vec<u8>>,
-    /// The result of verifying the certificate against the group CAs; `None` if the client has no certificate, or there
-    /// is no group CA.
+    /// The result of verifying the certificate against the group CAs; `None` if the client has no certificate, there is
+    /// no group CA, or the group credentials could not be read.
     pub issued: Option<IssuedCertificate>,
     /// The host name that the client asked for (SNI).
     pub server_name: Option<String>,
@@ -264,7 +264,7 @@ pub struct MqttOptions {
     pub nodes: Arc<dyn DeviceRouting>,
     /// Called for each security event.
     pub on_incident: Arc<dyn Fn(MqttIncident) + Send + Sync>,
-    /// The clock used to check the expiry of tokens and certificates.
+    /// The clock for checking the expiry of tokens and certificates, for timestamps, and for scheduling wills.
     pub clock: Arc<dyn Clock>,
     /// The counters that the server updates.
     pub stats: Arc<MqttStats>,

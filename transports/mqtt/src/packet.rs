@@ -33,7 +33,7 @@ pub(crate) struct ConnectPacket {
     pub(crate) will: Option<MqttWill>,
 }
 
-/// The message to publish for a client when its connection ends without a DISCONNECT.
+/// The message to publish for a client when its connection ends without a normal DISCONNECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MqttWill {
     pub(crate) qos: QoS,

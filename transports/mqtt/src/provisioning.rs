@@ -39,7 +39,7 @@ pub(crate) fn registration_id(user: &str) -> Option<&str> {
     (is_version(version) || version.is_empty() && !id.is_empty() && !is_version(id)).then_some(id)
 }
 
-/// Serves an authenticated device until it disconnects, `link` is told to close the connection, or
+/// Serves an authenticated device until it disconnects, closing the connection is requested through `link`, or
 /// [`PROVISIONING_TIMEOUT`] has passed. `hub` is the host name to which the device is assigned, and `audit` records a
 /// refused request.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(

@@ -1,4 +1,5 @@
-//! Handles the messages that a device publishes: reports, events, alarms, and responses to method calls.
+//! Handles the messages that a device publishes: twin reads, reports, events, alarms, rejections of desired values, and
+//! responses to method calls.
 
 use bytes::Bytes;
 use mqtt_proto::{Pid, QoS};
@@ -29,8 +30,8 @@ use crate::{azure, plain};
 /// The status that a caller gets if the device's response to a method call is refused.
 const ANSWER_REFUSED: i32 = 500;
 
-/// Starts the tracing span of a PUBLISH, if it is sampled. The topic is left out, since it may carry the device's
-/// values.
+/// Starts the tracing span of a PUBLISH, if it is sampled. The span omits the topic, which may contain the device's
+/// data.
 pub(crate) fn publish_span(gateway: &GatewayId) -> Span {
     let span = Span::start("mqtt publish", SpanKind::Consumer, None);
     span.set("messaging.system", "mqtt");

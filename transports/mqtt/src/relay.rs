@@ -21,7 +21,8 @@ use crate::serve::{MqttServerState, PreLoginConnection};
 use crate::wire::PacketStream;
 
 impl<B: SessionBackend> MqttServerState<B> {
-    /// Forwards a client whose first packet has arrived.
+    /// Forwards a client's connection to the node that serves the client. The client's first packet must already be
+    /// buffered.
     pub(crate) async fn forward<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         connection: PreLoginConnection<PacketStream<S>>,

@@ -387,7 +387,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         stored.map_err(|refusal| refused(device, &refusal))
     }
 
-    /// Attaches the device through this connection.
+    /// Registers the device with its site's gateway, closes any older connection of the device, and attaches its twin
+    /// through this connection.
     async fn enter(
         &self,
         login: &DeviceLogin,

@@ -243,8 +243,8 @@ impl<B: SessionBackend> AcceptLoop<B> {
             let (stream, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // The usual cause is that the process is out of file descriptors. Wait until closed connections
-                    // have freed descriptors.
+                    // The usual cause is that the process is out of file descriptors. Pause briefly, so that closing
+                    // connections can free some descriptors.
                     tracing::warn!(%error, "failed to accept MQTT connection");
                     sleep_until(Instant::now() + Duration::from_millis(100)).await;
                     continue;

@@ -61,7 +61,8 @@ pub(crate) struct DeviceSession<S, B> {
     skips_current: bool,
     /// Whether the cluster has stored the device's will.
     pub(crate) has_stored_will: bool,
-    /// The retry queue for the stored will, in case the cluster refuses to publish or discard it.
+    /// The queue to which the stored will is added for a retry, if the cluster temporarily refuses to publish or
+    /// discard it.
     pub(crate) refused_wills: Arc<RefusedWills>,
 }
 
@@ -119,7 +120,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
 
         if self.subscriptions_to_store() != self.stored {
-            // An MQTT 5 client's DISCONNECT has just set the session expiry interval to 0.
+            // The subscriptions to store have changed, as when an MQTT 5 client's DISCONNECT sets the session expiry
+            // interval to 0.
             self.commands.backend.submit(
                 &self.login.device,
                 self.listens(self.subscriptions_to_store()),

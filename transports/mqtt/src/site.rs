@@ -276,7 +276,8 @@ impl<B: SessionBackend> SiteGateways<B> {
     /// All connected devices of all sites.
     pub(crate) fn connected(&self) -> Vec<(SiteId, TwinId, Arc<DeviceMailbox>)> {
         let of_site = |opened: &SiteSessionSlot<B>| {
-            // If the lock is held, the session is still being opened and has no devices yet.
+            // Skip a site whose lock is held by `open`. Usually its session is still being opened and has no devices
+            // yet.
             let opened = opened.try_lock().ok()?;
             Some(opened.as_ref()?.site.connected())
         };
@@ -286,7 +287,8 @@ impl<B: SessionBackend> SiteGateways<B> {
     /// Closes the connections of all devices and AWS clients, with this reason.
     pub(crate) fn close(&self, why: &str) {
         for opened in self.by_id.lock().values() {
-            // If the lock is held, the session is still being opened and has no devices yet.
+            // Skip a site whose lock is held by `open`. Usually its session is still being opened and has no devices
+            // yet.
             if let Ok(Some(session)) = opened.try_lock().as_deref() {
                 session.site.close("stopping", why);
             }

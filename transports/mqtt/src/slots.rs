@@ -20,7 +20,7 @@ pub enum RejectionReason {
     Crowded,
     /// The TLS handshake failed, for example because the client distrusts the node or has an invalid certificate.
     Tls,
-    /// The client did not prove that it is a registered device.
+    /// The client did not prove that it is a registered device, or its client id or WebSocket upgrade was invalid.
     Credentials,
     /// No node currently serves devices, or the serving node is too busy.
     Unavailable,

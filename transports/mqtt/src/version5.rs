@@ -105,7 +105,7 @@ pub(crate) fn decode(
                 ));
             }
             parameters.session_seconds = asked.unwrap_or(parameters.session_seconds);
-            // Any other reason code is an abnormal disconnect, which publishes the will.
+            // Any reason code other than Normal disconnection causes the will to be published.
             let is_normal = reason_code == DisconnectReasonCode::NormalDisconnect;
             if is_normal { ClientPacket::Disconnect } else { ClientPacket::DisconnectWithWill }
         }
@@ -127,7 +127,7 @@ pub(crate) fn connack(
     let keep_alive_max = KEEP_ALIVE_MAX.as_secs() as u16;
     let has_keep_alive = (1..=keep_alive_max).contains(&parameters.keep_alive_seconds);
     let properties = ConnackProperties {
-        // Omitted if the client gets the session expiry interval that it requested.
+        // Omitted if the client gets the session expiry interval that it requested, or if it requested 0.
         session_expiry_interval: Some(state.kept_seconds)
             .filter(|kept| parameters.session_seconds > 0 && parameters.session_seconds != *kept),
         max_qos: Some(QoS::Level1),

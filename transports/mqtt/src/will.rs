@@ -89,7 +89,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         }
     }
 
-    /// Publishes the device's will, if it has one, as a message from the device.
+    /// Publishes the device's will, if it has one, as a message from the device. Does nothing if the node closed the
+    /// connection of a healthy device.
     pub(crate) async fn publish_will(&mut self, ended: &DisconnectReason) {
         // The node also closes connections of healthy devices, for example when it stops. Their wills stay stored for
         // the next leader.

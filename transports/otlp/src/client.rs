@@ -1,5 +1,5 @@
 //! The exporter's HTTP client. It trusts the CA certificates named by the `OTEL_` environment variables, or else the
-//! system's trust store, and logs when exporting starts to fail.
+//! system's trust store, and logs when exporting starts to fail and when it recovers.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -80,7 +80,8 @@ impl SinkClient {
     /// ids, and must be random.
     ///
     /// # Errors
-    /// [`SendError::Configuration`] if the sink has no URL, its host is not allowed, or the proxy is unusable.
+    /// [`SendError::Configuration`] if the sink's URL is missing or invalid, its host is not allowed, its TLS settings
+    /// or e-mail sender are invalid, or the proxy is unusable.
     pub fn new(sink: &Sink, allowed: &[AllowedHost], nonce: u64, clock: Arc<dyn Clock>) -> Result<Self, SendError> {
         Self::in_environment(sink, allowed, nonce, clock, &process_environment)
     }

@@ -25,10 +25,10 @@ pub enum SendError {
         status: u16,
         /// The receiver's `Retry-After`.
         retry_after: Option<Duration>,
-        /// The body of the response.
+        /// A sanitized excerpt of the response body.
         reason: Reason,
     },
-    /// The connection failed or timed out.
+    /// The connection failed or timed out, an MQTT broker refused the login, or a test e-mail could not be sent.
     #[error("{0}")]
     Connection(String),
     /// The sink's configuration is unusable, or an MQTT broker temporarily refused at least one message of the batch.
@@ -41,7 +41,7 @@ pub enum SendError {
 pub struct Rejection {
     /// The HTTP status.
     pub status: u16,
-    /// The body of the response.
+    /// A sanitized excerpt of the response body.
     pub reason: Reason,
 }
 

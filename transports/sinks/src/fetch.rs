@@ -41,7 +41,7 @@ impl Fetcher<'_> {
         self.route(url).map(drop)
     }
 
-    /// Sends a GET, or a POST if there is a form. Returns the body of a successful response, up to
+    /// Sends a GET, or a POST if there is a form. Returns the body of a successful response, truncated to
     /// [`RESPONSE_BYTES_MAX`](crate::limits::RESPONSE_BYTES_MAX).
     pub async fn fetch(
         &self,

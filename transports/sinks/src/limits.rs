@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Timeout for sending one batch, including connecting. The lower end of the range that Standard Webhooks recommends.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout for reading a response body, which is needed only to explain the status.
+/// Timeout for reading a response body. Short, because a sink needs the body only to explain the status.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle time after which a connection is not reused. Shorter than the MQTT keep-alive interval, so that an idle
 /// connection needs no pings.
@@ -87,7 +87,7 @@ pub const MAIL_STALL: Duration = Duration::from_secs(7);
 /// Maximum number of concurrent attempts per `MailPurpose`, including slow attempts.
 pub const MAIL_ATTEMPTS_MAX: usize = 12;
 
-/// Time after which a send attempt that is still running is reported as the sink's error.
+/// Time after which a send attempt that is still running is shown as an error in the sink's status.
 pub const MAIL_SILENCE_SHOWN: Duration = Duration::from_secs(60);
 
 /// Initial and maximum backoff after the mail server is unreachable or refuses the sender. Backoffs double with each

@@ -26,7 +26,7 @@ pub fn former_secrets(old: Option<&SinkTarget>, secret: Option<&str>, now: WallT
     if let Some(replaced) = old.secret.clone().filter(|replaced| Some(replaced.as_str()) != secret) {
         former.retain(|(_, until)| now < *until);
         // Keep the oldest secrets. Each change of the URL generates a new secret, so after several edits with mistyped
-        // URLs, the receiver still has only the oldest secret.
+        // URLs, the receiver may know only the oldest secret.
         former.truncate(FORMER_SECRETS_MAX - 1);
         former.push((replaced, now.plus(SECRET_OVERLAP)));
     }

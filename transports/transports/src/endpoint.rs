@@ -74,7 +74,7 @@ impl EndpointError {
 }
 
 /// Creates the node's endpoint. Port 0 lets the system choose. `quic` holds the settings for stateless resets, see
-/// [`crate::reset`]. `stats` counts the Initial packets that are dropped.
+/// [`crate::reset`]. `stats` counts the QUIC Initial packets that the rate limit drops.
 pub fn server_endpoint(
     addr: SocketAddr,
     tls: rustls::ServerConfig,

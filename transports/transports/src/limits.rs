@@ -43,7 +43,7 @@ pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 use twin_core::limits::{DEPTH_MAX, NESTING_MAX};
 
-/// Largest frame once authenticated: a full batch of small reports, or 16 full-size documents.
+/// Maximum frame size after authentication: enough for a full batch of small reports, or for 16 full-size documents.
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// Longest serial number of a box: a UUID fits.
 pub const SERIAL_BYTES_MAX: usize = 64;
@@ -68,8 +68,8 @@ pub const CONTENT_GATEWAYS_MAX: usize = 64;
 pub const CONTENT_PREFETCH_MAX: usize = 64;
 /// Maximum number of twins in one read request. Matches the number of messages in a batch.
 pub const READ_TWINS_MAX: usize = 256;
-/// Maximum total size of the views in the response to one read request: a dozen full-size twins. For the remaining
-/// twins the node returns a retry delay.
+/// Maximum total size of the views in the response to one read request: enough for a dozen full-size twins. For the
+/// remaining twins the node returns a retry delay.
 pub const READ_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of read requests (frames) that a gateway may have in flight.
 pub const READS_IN_FLIGHT_MAX: usize = 8;
@@ -131,7 +131,8 @@ pub const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;
 pub const CERTIFICATE_CHAIN_MAX: usize = 4;
 /// Maximum size of a gateway's certificate chain: slightly less than QUIC's buffer for reordered handshake packets.
 pub const CERTIFICATE_CHAIN_BYTES_MAX: usize = 12 * 1024;
-/// Shortest encoded RSA key: 2048 bits. The encoding adds a few bytes to the modulus.
+/// Minimum encoded size of the RSA public key in a certificate, which corresponds to 2048 bits. The encoding adds a few
+/// bytes to the modulus.
 pub const RSA_KEY_BYTES_MIN: usize = 256;
 /// Lowest signal strength that a gateway may report for itself, in dBm.
 pub const RSSI_DBM_MIN: i16 = -200;
@@ -145,9 +146,9 @@ pub const LOAD_HUNDREDTHS_MAX: u32 = 1_000_000;
 pub const PEM_BYTES_MAX: u64 = 64 * 1024;
 /// Longest credentials file of a gateway: the CA's PEM takes about 1 KiB.
 pub const CREDENTIALS_BYTES_MAX: u64 = 64 * 1024;
-/// Longest PEM file of a node: a CA, a chain of certificates, a key.
+/// Maximum size of a node's PEM file, which holds a CA certificate, a certificate chain or a key.
 pub const NODE_PEM_BYTES_MAX: u64 = 256 * 1024;
-/// Length prefix of a frame on a stream.
+/// Size of the length prefix of a frame on a stream.
 pub const FRAME_HEADER_BYTES: usize = 4;
 /// Nesting levels that a frame adds around a value: frame, body, list, message, list of operations and operation, plus
 /// a reserve for future fields.
@@ -176,9 +177,9 @@ pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 pub const CONNECTION_WINDOW_BYTES: u32 = 768 * 1024;
 /// Unacknowledged bytes that a sender buffers per connection: three stream windows, like [`CONNECTION_WINDOW_BYTES`].
 pub const SEND_WINDOW_BYTES: u64 = 768 * 1024;
-/// Largest UDP payload that MTU discovery may probe for. Loopback and networks with jumbo frames carry it, and one such
-/// packet costs much less than five of the usual 1,452 bytes. Ten packets are passed to the kernel in one call, which
-/// is limited to 64 KiB.
+/// Largest UDP payload that MTU discovery may probe for. Loopback and networks with jumbo frames support this size, and
+/// one such packet costs much less than five packets of the usual 1,452 bytes. Ten packets are passed to the kernel in
+/// one call, which is limited to 64 KiB.
 pub const PACKET_BYTES_MAX: u16 = 6500;
 /// Smallest increase of the packet size for which MTU discovery sends another probe, so that two probes reach the usual
 /// 1,452 bytes.
@@ -199,7 +200,8 @@ pub const PROXIED_GATEWAYS_MAX: u32 = 32;
 pub const NEIGHBOURS_MAX: usize = 64;
 /// Longest address of a gateway in its LAN: a host name has at most 253 bytes, and a port 5.
 pub const LAN_ADDRESS_BYTES_MAX: usize = 260;
-/// Largest frame between gateways: [`NEIGHBOURS_MAX`] neighbours with the longest names.
+/// Maximum size of a frame between gateways: enough for a list of [`NEIGHBOURS_MAX`] neighbours with names of maximum
+/// length.
 pub const LAN_FRAME_BYTES_MAX: usize = 32 * 1024;
 /// Maximum number of unreliable messages that a link over a byte stream queues in each direction. Further messages are
 /// dropped.
@@ -227,9 +229,9 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// longer than [`HEARTBEAT_INTERVAL`], because a heartbeat and its ack already prove liveness; with thousands of
 /// gateways, pings would otherwise be most of a node's traffic.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
-/// Round-trip time that a gateway assumes before it has measured one. A first packet that was lost during a node's
-/// restart is retransmitted after three times this value, where QUIC's default would take a second. On a slower network
-/// a few hundred bytes are sent twice.
+/// Round-trip time that a gateway assumes before its first measurement. A QUIC Initial packet that was lost during a
+/// node's restart is retransmitted after three times this value, instead of QUIC's default of one second. On a slower
+/// network, the cost is that a few hundred bytes are sent twice.
 pub const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(150);
 /// Burst of first packets (QUIC Initial packets) that a node accepts from one source; the excess is dropped unread. A
 /// gateway sends two or three when it connects, plus retransmissions.
@@ -244,8 +246,8 @@ pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of unauthenticated connections per node: about one second's worth of handshakes. Each takes about 40
 /// KB, and lasts at most about twice [`HANDSHAKE_TIMEOUT`].
 pub const UNAUTHENTICATED_MAX: usize = 1024;
-/// A node counts as overloaded when its timers fire later than this. Gateways consider a node dead at five times this
-/// delay.
+/// A node counts as overloaded when its timers fire late by more than this duration. Gateways consider a node dead at
+/// five times this delay.
 pub const OVERLOAD_LATENESS: Duration = Duration::from_millis(100);
 /// Duration of the probe timer that measures how late timers fire. The probe runs only while connections arrive or the
 /// node is overloaded.
@@ -258,16 +260,16 @@ pub const OVERLOAD_ADMISSION_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of unauthenticated connections from a source address that has no sessions. Each session of the source
 /// allows one more, up to three quarters of the node's limit.
 pub const SOURCE_UNAUTHENTICATED: usize = 192;
-/// Maximum number of idle devices that a node attaches concurrently, across all sessions. This keeps the pipeline full
-/// for a round trip, and delays a report by at most 0.2 s.
+/// Maximum number of idle devices that a node attaches concurrently, across all sessions. It is enough to keep the node
+/// busy for a round trip, yet these attaches delay a report by at most 0.2 s.
 pub const BACKGROUND_ATTACHES_MAX: usize = 4096;
 /// How long a granted attach quota stays reserved if its gateway does not use it. With `BACKGROUND_ATTACHES_MAX`, this
 /// means that quotas for at least 20,000 devices are granted each second.
 pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
 /// With more handshakes than this in progress, each attach quota is delayed by at least [`ATTACH_QUOTA_DELAY`].
 pub const QUIET_HANDSHAKES_MAX: u64 = 16;
-/// Delay of an attach quota during many handshakes. It leaves the CPU to the handshakes, but still attaches 8,000 idle
-/// devices a second.
+/// Delay before the node grants an attach quota while many handshakes are in progress. It leaves CPU time for the
+/// handshakes, but still lets 8,000 idle devices attach per second.
 pub const ATTACH_QUOTA_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of times that one attach quota is delayed while gateways keep reconnecting. The delays add up to
 /// [`RECONNECT_SPREAD_MAX`].
@@ -302,8 +304,9 @@ pub const DESIRED_ITEMS_MAX: usize = 256;
 /// marked, and its delta is fetched later. A busy gateway reads this much in a few milliseconds, and ten thousand
 /// gateways that read nothing tie up about 320 MB of small deltas.
 pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
-/// Largest delta: a whole section of 32 KiB as MessagePack, or as operations with long paths. A change whose operations
-/// are larger is fetched instead, since a snapshot may be smaller.
+/// Maximum encoded size of a delta: enough for a whole section of 32 KiB as MessagePack, or as operations with long
+/// paths. If a change's operations are larger, the session fetches the twin's delta instead, since a snapshot may be
+/// smaller.
 pub const DELTA_BYTES_MAX: usize = 256 * 1024;
 /// Period after sending a frame of deltas during which new deltas are delayed for batching; see `DELTAS_LINGER`.
 pub const DELTAS_BUSY: Duration = Duration::from_millis(10);
@@ -338,8 +341,8 @@ pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Length of the QUIC connection ids that a node generates: long enough to rule out collisions.
 pub const CONNECTION_ID_BYTES: usize = 12;
-/// Minimum interval between stateless resets. Ten thousand gateways learn of a restart within a second, and forged
-/// packets cost little. (A reset is smaller than the packet that triggers it.)
+/// Minimum interval between stateless resets. At this rate, ten thousand gateways learn of a restart within a second,
+/// and answering forged packets costs little. (A reset is smaller than the packet that triggers it.)
 pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// File descriptors that connections of devices and gateways may not use: about a hundred for the disk and other nodes,
 /// and as many for REST requests.

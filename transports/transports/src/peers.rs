@@ -38,7 +38,8 @@ const FOR_DOWNLOADS: [u8; 8] = *b"download";
 /// The QUIC error codes that carry TLS alerts.
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
-/// An endpoint that accepts other nodes and connects to them. Port 0 lets the system choose.
+/// Creates an endpoint that both accepts connections from other nodes and connects to them. If the port is 0, the
+/// system chooses a free port.
 pub fn peer_endpoint(addr: SocketAddr, tls: &PeerTls) -> Result<Endpoint, EndpointError> {
     let server = server(tls, transport())?;
     let bind = |source| EndpointError::Bind { addr, source };

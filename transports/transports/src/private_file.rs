@@ -4,8 +4,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// The file's mode, if it grants any access to group or others. `None` also if the system has no modes, or the metadata
-/// is unreadable.
+/// Returns the file's mode if it grants any access to the group or to others. Returns `None` otherwise, and also if the
+/// system has no file modes or the metadata is unreadable.
 pub(crate) fn exposed(path: &Path) -> Option<u32> {
     #[cfg(unix)]
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(path).ok()?.permissions());

@@ -64,12 +64,12 @@ codes! {
     HandshakeTimeout = 0x105, "handshake-timeout", SOON;
     /// The gateway sent an unexpected frame, or opened another stream, before the handshake was complete.
     NotAuthenticated = 0x106, "not-authenticated", LATER;
-    /// The boot number in the hello is not greater than the outbox's committed boot number, so the gateway must give
-    /// its outbox a new id.
+    /// The hello is stale: its boot number is lower than the outbox's committed boot number, or is equal with a
+    /// different boot nonce, or its outbox was already replaced by another. The gateway must give its outbox a new id.
     StaleBoot = 0x107, "stale-boot", None;
     /// A newer session of the same gateway took over.
     Replaced = 0x108, "replaced", LATER;
-    /// The credentials were revoked.
+    /// The credentials were revoked or rotated.
     Revoked = 0x109, "revoked", None;
     /// The node is shutting down.
     ShuttingDown = 0x10a, "shutting-down", SOON;
@@ -173,7 +173,7 @@ pub(crate) const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 51];
 /// The TLS alert that a server sends if it supports none of the client's ALPN protocols.
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
-/// Whether the code is the ALPN refusal with which a standby sends gateways on to the next node.
+/// Whether the code is the ALPN alert with which a standby refuses gateways, so that they try the next node.
 pub(crate) fn is_standby_refusal(code: quinn::TransportErrorCode) -> bool {
     code == quinn::TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
 }

@@ -5,9 +5,9 @@
 //! at a reload that changes the CA. It lives only in memory, so it always carries the configured names. REST clients
 //! may get a different certificate, loaded from files.
 //!
-//! **Verification never depends on the wall clock**, since a gateway may boot with its clock at 1970. Certificates do
-//! not expire (RFC 5280 section 4.1.2.5: 9999-12-31), and a gateway verifies them as of a fixed instant. Trust rests on
-//! the gateway's single pinned CA, not on dates.
+//! **A gateway's verification of the node never depends on the wall clock**, since a gateway may boot with its clock
+//! at 1970. The certificates that a node issues do not expire (RFC 5280 section 4.1.2.5: 9999-12-31), and a gateway
+//! verifies them as of a fixed instant. Trust rests on the gateway's single pinned CA, not on dates.
 
 mod ca;
 mod error;
@@ -104,8 +104,8 @@ impl NodeCertificates {
         Self::open(dir, server_name, extra_names, CaOptions { absent: MissingCaPolicy::IsMade, seal: None, own: None })
     }
 
-    /// Opens the certificates like [`Self::load_or_create`], with options for sealing the key and for a missing or
-    /// foreign CA.
+    /// Opens the certificates like [`Self::load_or_create`], with options for encrypting the CA's key, and for handling
+    /// a CA that is missing or is not the directory's own.
     pub fn open(dir: &Path, server_name: &str, extra_names: &[String], ca: CaOptions) -> Result<Self, TlsError> {
         let (ca_key, ca_pem) = open_ca(dir, &ca, ForeignCaPolicy::IsRefused)?;
         let reset_key = ResetKey::derive(&ca_key.serialize_der());

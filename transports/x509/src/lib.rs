@@ -73,8 +73,8 @@ pub fn subject_public_key_info(certificate: &[u8]) -> Option<&[u8]> {
     Some(&from_key[..from_key.len() - rest.len()])
 }
 
-/// The common name of a certificate's subject. Returns `None` if the certificate is malformed, or has no common name or
-/// several.
+/// The common name of a certificate's subject. Returns `None` if the certificate is malformed, has no common name or
+/// several, or encodes the name with an unsupported string type.
 pub fn common_name(certificate: &[u8]) -> Option<&str> {
     let (_, from_subject) = inside(SEQUENCE, from_validity(certificate)?)?;
     let (mut subject, _) = inside(SEQUENCE, from_subject)?;

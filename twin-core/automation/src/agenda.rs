@@ -21,11 +21,11 @@ record! {
     /// A twin's reminders, rule states, alarms, and the current step of each series.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Agenda {
-        /// The time in the twin's wake-up row. Never later than the twin's earliest deadline.
+        /// The wake-up time that is stored in the twin's wake-up row. Never later than the twin's earliest deadline.
         pub(crate) wake_at: Option<SiteTime>,
         /// The twin's reminders, ordered by name.
         pub(crate) reminders: Vec<Reminder>,
-        /// The rules that are not idle, ordered by name.
+        /// The states of the rules that are not idle, ordered by name.
         pub(crate) rules: Vec<RuleState>,
         /// Open alarms and the latest cleared ones, in the order of their last opening or clearing.
         pub(crate) alarms: Vec<Alarm>,
@@ -35,7 +35,8 @@ record! {
         pub(crate) heard_until: Option<SiteTime>,
         /// While a backlog of reports is arriving, the time at which the backlog counts as finished.
         pub(crate) backlog_until: Option<SiteTime>,
-        /// For deduplication: the latest edit processed since each start of a box (`EditId::run`). Oldest first.
+        /// For deduplication: the latest processed edit of each run of a box. A run (`EditId::run`) lasts from one
+        /// start of the box to the next. Oldest first.
         pub(crate) edit_marks: Vec<EditMark> = Vec::new(),
         /// The active store rules, as reported by their box. Earlier releases read only this list, and not the states
         /// in `rules`.
@@ -91,8 +92,8 @@ record! {
         pub(crate) heard_until: SiteTime,
         pub(crate) freshness: Freshness,
         pub(crate) unknown: UnknownValues,
-        /// The number of messages and readings that the message map could not read. `last_error` has the time and
-        /// reason of the latest failure.
+        /// The number of messages and readings that the template's message map could not parse. `last_error` has the
+        /// time and reason of the latest failure.
         pub(crate) unreadable: u64,
         pub(crate) last_error: Option<(WallTime, String)>,
         /// The latest readings were late or duplicates, so they do not count as hearing from the device.
@@ -134,8 +135,8 @@ record! {
 }
 
 record! {
-    /// The latest edit that the twin has processed since one start of a box (`EditId::run`). Edits with the same `run`
-    /// up to this id are duplicates.
+    /// The latest edit that the twin has processed from one run of a box (`EditId::run`), which lasts from one start of
+    /// the box to the next. Edits with the same `run` up to this id are duplicates.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct EditMark {
         pub(crate) gateway: GatewayName,

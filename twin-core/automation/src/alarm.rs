@@ -28,7 +28,8 @@ pub enum AlarmSource {
     Device,
     /// The rule with the same name as the alarm.
     Rule,
-    /// The cluster: `rule-flapping`, `rule-failed`, `behaviour-failed`, `edit-overruled`, and the alarms about health.
+    /// The cluster itself, for alarms such as `rule-flapping`, `rule-failed`, `behaviour-failed`, `edit-overruled`,
+    /// `unknown-devices` and the alarms about health.
     System,
     /// The twin's behaviour.
     Behaviour,
@@ -291,7 +292,8 @@ impl AlarmSelector {
     }
 
     /// Finds the cleared alarm that receives an acknowledgement's note: the alarm with the selected number, or the
-    /// latest match if no number is given.
+    /// latest match if no number is given. Returns `None` if no cleared alarm matches, the action is not an
+    /// acknowledgement, or the note is empty.
     pub fn find_ended<'a>(&self, alarms: &'a [Alarm], action: AlarmAction, note: &Note) -> Option<&'a Alarm> {
         let is_note = action == AlarmAction::Acknowledge && !note.text.is_empty();
         alarms.iter().rfind(|alarm| is_note && !alarm.is_open() && self.matches(alarm))

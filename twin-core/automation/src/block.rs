@@ -165,7 +165,8 @@ fn scale(decimals: u8) -> f64 {
     10_f64.powi(decimals.into())
 }
 
-/// The integer that gives exactly this value when it is divided by `scale`.
+/// Returns the integer that gives exactly `value` when divided by `scale`, or `None` if no such integer has a magnitude
+/// below `SCALED_MAX`.
 #[allow(clippy::float_cmp, reason = "only an exact round trip will do")]
 fn scaled(value: f64, scale: f64) -> Option<i64> {
     let scaled = (value * scale).round();

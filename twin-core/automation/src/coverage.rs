@@ -172,7 +172,7 @@ pub enum DeviceLink {
     Disabled,
 }
 
-/// The time of an audit.
+/// The clock against which a coverage audit checks a twin.
 #[derive(Clone, Copy, Debug)]
 pub struct AuditClock {
     /// The node's wall clock.
@@ -189,7 +189,7 @@ pub trait CoverageFacts {
     fn unheard_ms(&self) -> Option<u64>;
     /// The state of the device's link.
     fn link(&self) -> DeviceLink;
-    /// Is the device's gateway an agent, which runs store rules?
+    /// Returns true if the device's gateway is an agent, and can therefore run store rules.
     fn has_agent(&self) -> bool;
     /// The twin's agenda, or `None` if it is unreadable.
     fn agenda(&self) -> Option<&Agenda>;
@@ -286,7 +286,7 @@ impl Subject<'_> {
             || self.was_recorded(path)
     }
 
-    /// Was the device deliberately left without a gateway, by removing its row from the device list?
+    /// Returns true if the device was deliberately left without a gateway, by removing its row from the device list.
     fn is_removed(&self, pairs: &[CoveragePair]) -> bool {
         static REMOVED: LazyLock<Path> = LazyLock::new(|| Path::from_keys([APPLIED_TAG, "removed"]));
 

@@ -51,10 +51,11 @@ record! {
         pub series: Vec<u64> = Vec::new(),
         /// When the tags were last written. `None` if the twin did not exist yet, or the time is unknown.
         pub tagged_at: Option<WallTime> = None,
-        /// For each series, the point that covers the twin's last step up to the moment at which the twin left its
-        /// place. The series' block holds the point for the rest of that step.
+        /// For each series, the point for the part of the last step before the twin left its place. The series' block
+        /// holds the point for the rest of that step.
         last_steps: Vec<(u64, Point)> = Vec::new(),
-        /// The tags and the desired properties, if a series or a rule read the twin.
+        /// The tags and the desired properties, if a series or a rule monitored the twin. The desired properties are
+        /// empty unless a rule reads desired values.
         sections: Option<(Value, Value)> = None,
         /// The state of each alarm rule, as evaluated over late readings.
         spells: Vec<Spell> = Vec::new(),
@@ -105,7 +106,7 @@ pub struct FormerReading {
 }
 
 impl Departure {
-    /// Takes a snapshot of a twin, without its sections.
+    /// Takes a snapshot of a twin, without its tags and properties.
     pub fn of(twin: TwinFields<'_>, definitions: &Definitions, at: WallTime) -> Self {
         let clip = |title: &str| {
             title.char_indices().take_while(|(at, _)| *at < TITLE_BYTES_MAX).map(|(_, character)| character).collect()
@@ -144,8 +145,8 @@ impl Departure {
         Self { at: crate::places::Timeline::OPEN, replaces, ..Self::default() }
     }
 
-    /// The departure that ends the period before a twin was created in another twin's place. Readings that were queued
-    /// before the creation were not measured in that place.
+    /// The departure that ends the period before a twin was created as another twin's replacement. Readings that were
+    /// queued before the creation were not measured in the predecessor's place.
     pub(crate) fn before_creation(created: Self, predecessor: Predecessor) -> Self {
         Self { title: None, replaces: None, tagged_at: None, takes_over: Some(predecessor), ..created }
     }

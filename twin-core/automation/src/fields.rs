@@ -218,8 +218,8 @@ const fn is_of_site(field: &TwinField) -> bool {
     matches!(field, TwinField::Site | TwinField::SiteTag(_))
 }
 
-/// A condition over `deviceId`, `site` and the permitted sections. The lookup is set if the condition reads the site's
-/// tags.
+/// A condition over `deviceId`, `site`, the permitted sections and, in a `where`, `site.tags`. The `SiteLookup` is set
+/// by `Selector::bind` if the condition reads `site.tags`.
 #[derive(Clone, Debug)]
 pub(crate) struct Condition(ParsedQuery, Option<SiteLookup>);
 

@@ -18,7 +18,7 @@ record! {
         pub at: WallTime,
         /// The item's content.
         pub content: ItemContent,
-        /// `at` is an estimate.
+        /// Whether `at` is an estimate.
         pub is_approximate: bool = false,
         /// The item's original position, if it was taken over from the queue of a deleted site.
         pub origin: Option<Box<ItemOrigin>> = None,

@@ -51,7 +51,7 @@ pub const FLAPPING_TRANSITIONS: u8 = 10;
 pub const FLAPPING_WINDOW_MS: u64 = MINUTE_MS;
 /// Age above which a report is part of a backlog.
 pub const BACKLOG_AGE_MS: u64 = MINUTE_MS;
-/// Time without a report after which a backlog counts as over.
+/// Time without a report after which a backlog is considered drained.
 pub const BACKLOG_QUIET_MS: u64 = 10 * SECOND_MS;
 /// Maximum number of alarms that rules may open or clear in one turn. Remaining rules are evaluated in an immediate
 /// wake-up.
@@ -73,7 +73,8 @@ pub const REMINDER_PAYLOAD_BYTES_MAX: usize = 512;
 pub const DEVICE_ALARMS_MAX: usize = 16;
 /// Maximum number of cleared alarms that a twin or a site keeps. A complete alarm history requires a sink.
 pub const CLEARED_ALARMS_MAX: usize = 8;
-/// Maximum size of the details stored in an alarm's rows. Sinks and observers get a device's whole payload.
+/// Maximum size of the details stored in an alarm's rows. Sinks and observers still receive the whole payload of a
+/// device's alarm.
 pub const ALARM_DETAILS_BYTES_MAX: usize = 256;
 
 /// Maximum number of series per twin. If more series select a twin, only the first series in name order are recorded.
@@ -120,7 +121,8 @@ pub const QUEUED_EDITS_MAX: usize = 64;
 /// Interval at which a box saves a running timer of a rule. A reboot delays the timer by up to this much, and each save
 /// wears the flash.
 pub const TIMER_SAVE_MS: u64 = MINUTE_MS;
-/// Maximum duration of a box's long poll for changed definitions. A gateway's requests time out after ten seconds.
+/// Maximum duration of a box's long poll for changed definitions. Shorter than the ten-second timeout of a gateway's
+/// requests.
 pub const WATCH_MS: u64 = 8 * SECOND_MS;
 /// Length of a twin's edit queue on a box at which people's edits are refused. The rest of the queue is reserved for
 /// rules' edits.
@@ -205,11 +207,11 @@ pub const MAIL_RETRY_MS: u64 = SECOND_MS;
 /// Time after which a postponed turn fails. Twins that fill each other's mailbox would otherwise wait forever.
 pub const POSTPONE_MS_MAX: u64 = MINUTE_MS;
 
-/// Maximum total size of the idempotency keys and responses that a twin keeps for its calls. Sustains over 300 small
-/// calls a second.
+/// Maximum total size of the idempotency keys and responses that a twin keeps for its calls. Enough for a sustained
+/// rate of over 300 small calls a second.
 pub const KEPT_CALLS_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The equivalent of [`KEPT_CALLS_BYTES_MAX`] on a box, which rewrites the kept calls whenever it saves the twin's
-/// state. Sustains about two small calls a second.
+/// state. Enough for a sustained rate of about two small calls a second.
 pub const STORE_KEPT_CALLS_BYTES_MAX: usize = 96 * 1024;
 /// Storage overhead of a kept call, in addition to its key and response.
 pub const KEPT_CALL_OVERHEAD_BYTES: usize = 80;
@@ -285,7 +287,7 @@ const _: () = {
     // `event`.
     let transitions = (TURN_TRANSITIONS_MAX + BEHAVIOUR_ALARMS_MAX + 7) * ALARM_ROWS * ALARM_BYTES;
     let event = 176 * 1024;
-    // Only a small payload is copied into items and mail.
+    // Only a small event payload is copied into sink items and mailbox items.
     let small_event = ITEM_PAYLOAD_BYTES_MAX + EVENT_ITEMS_BYTES + MAIL_PAYLOAD_BYTES_MAX + RECORD_BYTES;
     assert!(LARGE_EVENT_BYTES + items_without_payload + MAIL_PAYLOAD_BYTES_MAX < event);
     assert!(MESSAGE_BYTES_MAX + items_without_payload + MAIL_PAYLOAD_BYTES_MAX < small_event);
@@ -321,8 +323,8 @@ pub const TEMPLATES_NAMED_MAX: usize = 3;
 /// may be clock error.
 pub(crate) const LATE_READING_MS: u64 = 5 * MINUTE_MS;
 
-/// Minimum time between two alarms that late readings raise for one twin and rule. Also the time after which the rule's
-/// separate phase for late readings is discarded.
+/// Minimum time between two alarms that late readings raise for one twin and rule. Also the time without a late reading
+/// after which the rule's separate phase for late readings is discarded.
 pub(crate) const HISTORY_QUIET_MS: u64 = 60 * MINUTE_MS;
 
 /// Longest time for which the value of a late reading is assumed to have stayed unchanged: two intervals of an hourly
@@ -387,7 +389,8 @@ pub(crate) const SILENT_VALUE_DELAY_MS: u64 = 75 * MINUTE_MS;
 /// lists the twin. The device may be a spare.
 pub(crate) const UNLISTED_PENDING_MS: u64 = 14 * DAY_MS;
 
-/// Retention period of a watch's series: a year, plus a margin for the time until the inspection.
+/// Retention period of a watch's series: a year, plus a margin so that the whole year is still available at an
+/// inspection.
 pub(crate) const WATCH_KEEP_MS: u64 = 400 * DAY_MS;
 
 /// Longest step of an existing series that a watch adopts: half of the default `maxAge`.

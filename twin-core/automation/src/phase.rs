@@ -19,7 +19,8 @@ record! {
         /// The beginning of the window in which `transitions` were counted.
         window: SiteTime,
         transitions: u8,
-        /// Set while the rule is flapping: the last time that its ending condition changed.
+        /// Set while the rule is flapping: the time when flapping began or the rule's ending condition last changed,
+        /// whichever is later.
         quiet_since: Option<SiteTime>,
         /// The timer cannot fire, because a value is unknown.
         is_held: bool = false,
@@ -35,7 +36,7 @@ pub(crate) struct Conditions {
     pub(crate) ends: bool,
     pub(crate) start_ms: u64,
     pub(crate) end_ms: u64,
-    /// A value that the rule reads is missing.
+    /// Whether the rule's condition cannot be evaluated, for example because a value is missing or implausible.
     pub(crate) is_unknown: bool,
 }
 
@@ -46,7 +47,8 @@ impl Conditions {
 /// The options of one evaluation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PhaseStep {
-    /// The rule has changed since its last evaluation.
+    /// Apply the new values before an expired timer can fire, as is needed after a rule edit or a long gap between
+    /// readings.
     pub(crate) is_edited: bool,
     /// Whether transitions in this evaluation count towards the flapping limit.
     pub(crate) counts: bool,
@@ -70,8 +72,8 @@ impl RulePhase {
 
     /// Evaluates the conditions at `now`, and returns the transitions.
     ///
-    /// The previous values held until `now`, so an expired timer fires before the new values are applied. If the rule
-    /// was edited, the new values are applied first.
+    /// The previous values held until `now`, so an expired timer fires before the new values are applied. If
+    /// `step.is_edited` is set, the new values are applied first.
     pub(crate) fn step(&mut self, conditions: Conditions, now: SiteTime, step: PhaseStep) -> [Option<Transition>; 2] {
         [step.is_edited, true].map(|is_observed| {
             if is_observed {

@@ -71,7 +71,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// A twin id and an index in its timeline.
+/// Identifies a tenure by its twin id and its index in that id's timeline.
 type TenureKey<'a> = (&'a TwinId, usize);
 
 /// Groups the tenures into places, ordered by their last tenures. With `rejoins`, a twin that was deleted and recreated
@@ -135,7 +135,8 @@ fn replaced_by<'a>(
         Some((_, (_, wanted))) => wanted.zip(end.incarnation).is_none_or(|(wanted, own)| wanted == own),
         None => end.incarnation.is_none(),
     };
-    // A successor leaves after its predecessor, so places have no cycles.
+    // Consider only deletions that precede the successor's own deletion, so that the chain of predecessors has no
+    // cycles.
     let left_at = ends[index..].iter().find(|end| end.is_deletion).map_or(Timeline::OPEN, |end| end.at);
     let deletions =
         timeline.0.iter().enumerate().filter(|(_, end)| end.is_deletion && end.at < left_at && is_meant(end));

@@ -32,7 +32,7 @@ pub(crate) fn number(value: Scalar<'_>) -> Option<f64> {
 }
 
 impl Point {
-    /// The point of one reading; `None` if the value is not a number.
+    /// The point of one reading; `None` if the value is neither a number nor a boolean.
     pub(crate) fn of(value: Scalar<'_>, at: WallTime, step_ms: u64, is_approximate: bool) -> Option<Self> {
         let step_s = (step_ms / 1000).cast_signed();
         let start_s = at.get().div_euclid(1000 * step_s) * step_s;

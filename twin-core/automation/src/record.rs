@@ -42,8 +42,8 @@ pub enum RecordEntry {
     /// A cleared alarm.
     #[serde(rename = "a")]
     Alarm(Box<Alarm>),
-    /// The notes of an alarm, oldest first. Two reserved alarm numbers hold notes about a twin instead: about its
-    /// removal from alarm rules, and about a change of its limit, offset or site.
+    /// The notes of an alarm, oldest first. Two reserved alarm numbers hold notes about the twin instead: one for alarm
+    /// rules that no longer cover the twin, and one for changes of its limits, calibration offsets or site.
     #[serde(rename = "n")]
     Notes(Vec<Note>),
     /// The end of a twin's tenure.

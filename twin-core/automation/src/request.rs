@@ -52,7 +52,7 @@ twin_core::requests! {
         /// Acknowledges or clears an alarm, in the name of a person or token, with a note that may be empty.
         Alarm { action: AlarmAction, selector: AlarmSelector, by: String, text: String }
             -> Option<(SiteId, Alarm)> { Alarm { site, alarm } => Some((site, *alarm)), NotFound => None },
-        /// Finds the definitions that this box needs for the twin.
+        /// Finds the definitions that the named gateway needs for the twin.
         Assignment(GatewayName) -> (u64, Assignment) { Assignment { revision, assignment } => (revision, assignment) },
         /// Accepts or overrules an edit from a box.
         Edit(Box<SubmittedEdit>)
@@ -72,7 +72,7 @@ twin_core::requests! {
         Invoked { id: String, outcome: Box<MethodOutcome> },
         /// Ingests `message`, the JSON text of a message that was posted to `template`.
         Ingest { template: DefinitionName, message: String },
-        /// Reads the state of the twin's `messages`.
+        /// Reads the twin's message mapping status: the template whose `messages` map applies, and the map's errors.
         Messages -> MessagesView { Messages(view) => view },
         /// Like `Ingest`, for the messages after the first in a posted list. Refused if the previous message must be
         /// retried, so that messages stay in order.
@@ -96,7 +96,7 @@ impl Ingested {
     pub const NO_TWIN: &str = "there is no such twin";
 }
 
-/// The state of a twin's `messages`.
+/// A twin's message mapping status: the template whose `messages` map applies, and the map's errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessagesView {
     /// The template whose map applies.
@@ -153,7 +153,8 @@ pub enum TwinResponse {
     /// The twin, its behaviour's state or the definitions changed since the behaviour's code read them. The item stays
     /// in the mailbox, and runs again.
     Stale,
-    /// There is no room for the turn's messages. The item stays in the mailbox, and runs again later.
+    /// The site's queues have no room for the turn's messages. The mailbox item runs again later, or the box retries
+    /// its edit.
     Postponed,
     /// An earlier request with the same idempotency key has put the message into the mailbox.
     Replayed,
@@ -168,8 +169,8 @@ pub enum TwinResponse {
     Ingested(Ingested),
     /// The response to [`TwinRequest::Messages`].
     Messages(MessagesView),
-    /// Nothing was done, since the result depends on
-    /// [`Environment::has_many_reminders`](crate::Environment::has_many_reminders).
+    /// Nothing was done, because the request needs the cluster feature `many-reminders`, and the cell must first find
+    /// out whether the cluster has it. See [`Environment::has_many_reminders`](crate::Environment::has_many_reminders).
     NeedsManyReminders,
 }
 
@@ -219,7 +220,7 @@ pub struct SeriesView {
     pub path: String,
     /// The length of a step.
     pub step_ms: u64,
-    /// The points, oldest first. The twin itself has only the current point.
+    /// The points, oldest first. Holds only the current step until `SeriesView::read` adds the stored points.
     pub points: Vec<Point>,
     /// How the series is stored, if it has `keep` or `decimals`.
     pub blocks: Option<BlockLayout>,

@@ -33,7 +33,8 @@ impl SeriesView {
     /// that are stored outside blocks, and `read_block` reads the points of the twin's place for a block number.
     ///
     /// # Errors
-    /// The range is empty or has too many points, or its step is not a multiple of the series' step.
+    /// The range is empty or has too many points, its step is not a positive multiple of the series' step, or
+    /// `read_block` fails.
     pub fn read(
         &mut self,
         range: SeriesRange,

@@ -108,7 +108,8 @@ pub enum StateBody {
 /// A command to a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TwinCommand {
-    /// REST PUT: creates the twin, or replaces the sections given (absent ones become empty).
+    /// REST PUT: creates the twin, or replaces both `tags` and `desired`. A section that the request omits becomes
+    /// empty.
     Put {
         /// The twin's site. If the twin already exists in a different site, the command is refused with `OtherSite`.
         site: Option<SiteId>,
@@ -264,7 +265,7 @@ pub enum TwinCommand {
         last: Seq,
         /// The alarm; `None` if the gateway has permanently lost these messages, whose numbers then count as seen.
         alarm: Option<Box<Alarm>>,
-        /// The alarm's age.
+        /// The alarm's age and origin.
         provenance: Provenance,
     },
     /// Reads the latest alarms.
@@ -282,11 +283,11 @@ pub enum TwinCommand {
         name: String,
         /// Payload.
         payload: Payload,
-        /// The event's age.
+        /// The event's age and origin.
         provenance: Provenance,
     },
-    /// An event without a sequence number, from a client that is not the twin's only sender. It cannot be deduplicated,
-    /// so a retry is published again.
+    /// An event without a sequence number, used when several clients may publish events for the twin. It cannot be
+    /// deduplicated, so a retry is published again.
     UnnumberedEvent {
         /// The client's site. The command is refused for a twin of another site.
         site: SiteId,
@@ -488,7 +489,7 @@ impl TwinCommand {
         }
     }
 
-    /// The site in which the command asks to create or put the twin, if it names one. That site must exist.
+    /// The site that the command specifies for a twin that it may create or replace, if any. That site must exist.
     pub fn names_site(&self) -> Option<&SiteId> {
         match self.bare() {
             Self::Put { site, .. } | Self::PutBriefly { site, .. } => site.as_ref(),

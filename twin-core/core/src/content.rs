@@ -174,7 +174,8 @@ pub fn names_in(text: &str) -> impl Iterator<Item = ContentId> {
     names_in_bytes(text.as_bytes())
 }
 
-/// The contents named in raw bytes. Works on MessagePack and JSON encodings, in which such names appear verbatim.
+/// The ids of the contents that raw bytes refer to. Works on MessagePack and JSON encodings, in which such references
+/// appear verbatim.
 pub fn names_in_bytes(bytes: &[u8]) -> impl Iterator<Item = ContentId> {
     bytes
         .windows(NAME_PREFIX.len() + 2 * HASH_BYTES)

@@ -1,5 +1,5 @@
-//! Convergence: how far the device has followed each property of `desired`. The state is derived; only rejections are
-//! stored per property.
+//! Convergence: whether each property of `desired` has been delivered to the device, and applied or rejected. The state
+//! is derived; only rejections are stored per property.
 //!
 //! A property here is a leaf of `desired`: a scalar, an array, or an empty object. Its state is the first that applies:
 //! 1. `applied` if `reported` has the same value at the same path. A reported value overrides a rejection, and any

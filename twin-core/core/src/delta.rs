@@ -158,7 +158,8 @@ impl Desired {
     }
 
     /// The changes since version `since`. Returns a snapshot if `since` is below the floor or above the current
-    /// version, or if the delta would exceed the maximum number of operations.
+    /// version, or if the delta would exceed the maximum number of operations. A held device instead gets only the
+    /// properties written since the restore.
     pub fn delta(&self, since: Version) -> DesiredDelta {
         if let Some(delta) = self.held_delta(since) {
             return delta;

@@ -63,7 +63,7 @@ pub enum TwinEventKind {
     Reported {
         /// The new version of `reported`.
         version: Version,
-        /// The report's operations. They are unpacked only for rendering, since most observers do not follow this
+        /// The report's operations. They are unpacked only for rendering, since most observers do not subscribe to this
         /// twin's reports.
         ops: PackedReport,
     },

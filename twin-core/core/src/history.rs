@@ -35,7 +35,7 @@ crate::record! {
         pub change: Option<Box<str>> = None,
         /// If `token` is a console token: the name of the admin token that it was derived from.
         pub parent: Option<Box<str>> = None,
-        /// Name of the policy that signed the request, for Azure's service REST API.
+        /// Name of the Azure access policy whose key signed the request to Azure's service REST API.
         pub policy: Option<Box<str>> = None,
         /// MQTT client id, if an AWS device shadow client made the change.
         pub client: Option<Box<str>> = None,

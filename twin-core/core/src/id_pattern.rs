@@ -64,7 +64,8 @@ impl IdPattern {
         self.sites_of(id).into_iter().filter(is_rival).collect()
     }
 
-    /// The sites for which the id matches a pattern with `{site}`, whether or not they exist.
+    /// Returns the site ids that make the pattern match `id` when substituted for `{site}`, whether or not those sites
+    /// exist. Empty if the pattern has no `{site}`.
     pub fn sites_of(&self, id: &TwinId) -> Vec<SiteId> {
         let Some((before, after)) = self.0.split_once(SITE) else { return Vec::new() };
         let id = id.as_str();
@@ -95,7 +96,8 @@ impl IdPattern {
     }
 }
 
-/// Splits `text` at `{site}` into three parts: the text before it, `site`, and the text after it.
+/// Splits `text` at `{site}` into three parts: the text before it, `site`, and the text after it. If `text` has no
+/// `{site}`, the last two parts are empty.
 fn parts<'a>(text: &'a str, site: &'a str) -> [&'a str; 3] {
     text.split_once(SITE).map_or([text, "", ""], |(before, after)| [before, site, after])
 }

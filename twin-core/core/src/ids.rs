@@ -190,8 +190,8 @@ name!(
 );
 
 name!(
-    /// A key that a client chooses for one change, and repeats in each retry. 1-64 visible ASCII characters except `"`
-    /// and `\`, and not `.` or `..`.
+    /// A key that a client chooses for one change or method call, and repeats in each retry. 1-64 visible ASCII
+    /// characters except `"` and `\`, and not `.` or `..`.
     IdempotencyKey,
     "idempotency key",
     IDEMPOTENCY_KEY_BYTES_MAX,

@@ -31,8 +31,9 @@ impl OpenChanges {
     /// No change has ever started.
     pub const NONE: Self = Self { oldest: None, latest: ChangeOrder::new(0) };
 
-    /// Returns true if a write recorded with this order can still make a change skip a property. Also true if the order
-    /// is above `latest`, which means that it was recorded by a leader with a newer view of the changes.
+    /// Returns true if a write recorded with this order can still cause an open change to skip a property. Also true if
+    /// the order is above `latest`, which means that the write was recorded by a leader with a newer view of the
+    /// changes.
     fn is_affected_by(self, order: ChangeOrder) -> bool {
         order > self.latest || self.oldest.is_some_and(|oldest| oldest <= order)
     }

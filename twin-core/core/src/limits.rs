@@ -103,10 +103,10 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024;
 pub const HISTORY_SHORT_VALUES_BYTES_MAX: usize = 256;
 /// Maximum encoded size of the list of properties that a shortened history entry omits.
 pub const HISTORY_SHORT_NAMES_BYTES_MAX: usize = 256;
-/// Divisor that gives the size of a budget's alarm reserve. Depending on the budget, the reserve is part of it or is
-/// added on top. Applies to the outbox's bytes, a session's credit, and a node's admitted bytes and disk reserve. A
-/// typical alarm has 200 bytes, so the smallest reserve holds hundreds. The budgets for dirty rows and the log use
-/// storage's `ALARM_HEADROOM_PART` instead.
+/// A budget divided by this number gives the capacity that is reserved for alarms. Depending on the budget, the reserve
+/// is part of it or is added on top. Applies to the outbox's bytes, a session's credit, and a node's admitted bytes and
+/// disk reserve. A typical alarm has 200 bytes, so the smallest reserve holds hundreds. The budgets for dirty rows and
+/// the log use the storage crate's `ALARM_HEADROOM_PART` instead.
 pub const ALARM_RESERVE_PART: u64 = 16;
 /// Maximum number of method calls per twin that are waiting for a response.
 pub const OPEN_CALLS_MAX: usize = 8;

@@ -78,9 +78,9 @@ fn create_path<'a>(target: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
 }
 
 /// Translates a merge patch of a whole section to path operations, independently of the section's current value. A leaf
-/// becomes a set, a null becomes a remove, and an object that sets nothing still creates an object. `$version` and
-/// `$metadata` at the root are ignored. A patch that is not an object becomes a replacement of the root, which the
-/// document rules refuse.
+/// becomes a `Set`, and a null becomes a `Remove`. A nested object that is empty or has only null members also yields a
+/// `Set` of an empty object. `$version` and `$metadata` at the root are ignored. A patch that is not an object becomes
+/// a `Replace` of the root, which the document rules refuse.
 pub fn ops_of_patch(patch: Value) -> Vec<Op> {
     ops_of_patch_at(&Path::root(), patch)
 }

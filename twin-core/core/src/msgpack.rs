@@ -161,8 +161,8 @@ impl<'a> MsgpackReader<'a> {
         })
     }
 
-    /// Consumes and returns the next marker if `known` accepts it. This is the fast path for one-byte tokens and short
-    /// strings.
+    /// Consumes and returns the next marker byte if the predicate `known` accepts it. This is the fast path for
+    /// one-byte tokens and short strings.
     #[inline]
     fn short(&mut self, known: impl Fn(u8) -> bool) -> Option<u8> {
         let marker = self.bytes.get(self.at).copied().filter(|marker| known(*marker))?;

@@ -78,7 +78,7 @@ pub struct IdempotentAnswer {
     pub document: Option<Box<TwinDocument>>,
 }
 
-/// A reading of the owner's clock.
+/// A reading of the monotonic clock of the twin's owner (the cell's leader).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnerTime {
     /// The owner (the cell's leader) whose monotonic clock `begun` and `now` refer to.
@@ -105,7 +105,7 @@ pub struct CallAnswer {
     pub status: i32,
     /// Payload of the answer.
     pub payload: Payload,
-    /// The payload was too large to store, and is null here.
+    /// The payload was too large to store, so `payload` is null.
     pub is_cut: bool,
 }
 
@@ -113,8 +113,8 @@ record! {
     /// The stored form of a [`CallAnswer`].
     #[derive(Clone, Debug, PartialEq)]
     struct StoredAnswer {
-        /// The status for earlier releases, which support only `u16`. [`STATUS_UNKNOWN`] if the real status does not
-        /// fit.
+        /// The status as read by earlier releases, which support only `u16`. [`STATUS_UNKNOWN`] if the real status does
+        /// not fit.
         status: u16,
         /// The payload; null if it cannot be represented as a `Value`.
         payload: Value,

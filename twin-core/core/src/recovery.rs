@@ -153,8 +153,8 @@ impl CounterRaise {
         head.tags.raise(self);
         head.delivered = Version::default();
         head.acked = Version::default();
-        // Drop the availability state `Polled`, which confirms that the values sent by the gateway are current. The
-        // restore may have lost the latest values.
+        // Drop an availability declaration with the state `Polled`: it asserts that the values sent by the gateway are
+        // current, but the restore may have lost the latest values.
         head.availability.take_if(|stored| stored.declared.state == Some(AvailabilityState::Polled));
         head.last_call = CallNo::new(self.number(head.last_call.get()));
         // All AWS shadows continue from the raised `state_version`, the combined version of `desired` and `reported`.

@@ -38,7 +38,7 @@ pub enum Refusal {
     /// No property exists at the path.
     #[error("there is no property at {pointer}")]
     PathNotFound {
-        /// JSON pointer.
+        /// JSON pointer to the missing property.
         pointer: String,
     },
     /// `If-Match` or `If-None-Match` does not hold.
@@ -294,7 +294,7 @@ impl Refusal {
         }
     }
 
-    /// Returns how long to wait before retrying, if a retry can help.
+    /// Returns how long to wait before retrying, if the refusal specifies a retry delay.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after_ms, .. }

@@ -65,9 +65,9 @@ pub struct PackedOps {
 }
 
 impl PackedOps {
-    /// Reads the next report from `reader`, which must be reading `bytes`, and shares that buffer. Checks that all
-    /// strings are UTF-8, all numbers finite, and all values within the nesting limit. The document rules are not
-    /// checked here.
+    /// Reads the next report from `reader`, which must be reading `bytes`. The result shares the buffer of `bytes`.
+    /// Checks that all strings are UTF-8, all numbers finite, and all values within the nesting limit. The document
+    /// rules are not checked here.
     pub fn read(reader: &mut MsgpackReader<'_>, bytes: &Bytes) -> Result<Self, ReportError> {
         let from = reader.at();
         let mut highest = None;
@@ -119,7 +119,8 @@ pub(crate) enum RawOp<'a> {
 }
 
 impl PackedReport {
-    /// Checks that the bytes are exactly one report with paths from this table; see [`PackedOps::read`].
+    /// Parses `ops` as exactly one report whose path indexes refer to `paths`. Validates it as [`PackedOps::read`]
+    /// does.
     pub fn new(paths: Arc<[Path]>, ops: &Bytes) -> Result<Self, ReportError> {
         let mut reader = MsgpackReader::new(ops);
         let read = PackedOps::read(&mut reader, ops)?;
@@ -176,8 +177,8 @@ impl PackedReport {
         ops
     }
 
-    /// Returns a report with only the effective operations, in order. The result has its own buffer and path table,
-    /// since sharing would keep the frame's much larger buffer and table in memory.
+    /// Returns a report with only the effective operations, in order, and the default provenance. The result has its
+    /// own buffer and path table, since sharing would keep the frame's much larger buffer and table in memory.
     #[must_use]
     pub fn only(&self, effective: EffectiveOps) -> Self {
         let mut paths = Vec::with_capacity(effective.count());

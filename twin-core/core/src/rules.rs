@@ -160,9 +160,9 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Checks path operations from any source. Their number, keys, depth, strings and numbers must obey the rules. A `Set`
-/// must carry a leaf (not null or a non-empty object), a `Replace` an object without nulls, and the root cannot be
-/// removed.
+/// Checks path operations from any source. The number of operations, and their keys, depth, strings and numbers, must
+/// obey the rules. A `Set` must carry neither null nor a non-empty object, a `Replace` must carry an object without
+/// null members, and the root cannot be removed.
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
         let message = format!("the update sets or removes {} properties; the limit is {OPS_MAX}", ops.len());

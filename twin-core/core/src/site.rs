@@ -26,7 +26,7 @@ crate::record! {
 }
 
 crate::record! {
-    /// Whether a site is planned, closed or archived.
+    /// A site's opening date, closures and archival status.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct SiteCalendar {

@@ -62,8 +62,8 @@ pub struct StepContext {
     pub floor: Floor,
     /// Whether an observer receives this twin's reports. If not, no [`TwinEventKind::Reported`] is emitted.
     pub observed: bool,
-    /// The attached gateway has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or its current
-    /// session does not serve the device. Set only for an attach.
+    /// Whether the attached gateway has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or has a
+    /// session that does not serve the device. Set only for an attach.
     pub holder_is_offline: bool,
     /// The open multi-twin changes. Needed only by commands that write `tags` or `desired`.
     pub open_changes: OpenChanges,

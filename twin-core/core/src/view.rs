@@ -90,7 +90,8 @@ struct ViewParts<'a> {
     office: MsgpackReader<'a>,
 }
 
-/// See [`TwinView::state_version`]. Both versions start at 1 or above.
+/// Computes the combined version described at [`TwinView::state_version`]. Subtracts 2, since both section versions are
+/// at least 1.
 pub(crate) fn state_version(desired: Version, reported: Version) -> u64 {
     desired.get().wrapping_add(reported.get()).wrapping_sub(2)
 }

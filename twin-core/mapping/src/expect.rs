@@ -65,10 +65,10 @@ impl Expectation {
         by_property(value, Within::parse).map(Self)
     }
 
-    /// The timeout for the device as a whole, or `None` if the default applies.
+    /// The timeout for the device as a whole, or `None` if no timeout is configured, so that the default applies.
     ///
-    /// Uses the shortest of all timeouts, so that no value needs its own timer: if nothing arrives, the device goes
-    /// offline no later than its first value would expire.
+    /// Uses the shortest of all timeouts, including the default unless there is a `*` pattern. Thus no value needs its
+    /// own timer: if nothing arrives, the device goes offline no later than its first value would expire.
     pub fn of_device(&self) -> Option<Within> {
         let shortest = self.0.iter().map(|(_, within)| within).min()?.clone();
         let covers_all = self.0.iter().any(|(patterns, _)| patterns.0 == ["*"]);

@@ -199,7 +199,8 @@ impl Freshness {
         parts.into_iter().filter(is_kept).collect()
     }
 
-    /// Records that a property was reported directly, bypassing the map, so that it does not expire.
+    /// Records that a property was reported directly, bypassing the map. Restarts the expiry timeout of the property
+    /// and its descendants.
     pub fn hear(&mut self, written: &Path, listened_ms: u64) {
         let pointer = written.to_string();
         for (_, property) in self.0.iter_mut().filter(|(other, _)| covers(&pointer, other)) {

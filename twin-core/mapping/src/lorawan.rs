@@ -8,9 +8,9 @@ pub struct NetworkServer {
     pub preset: &'static str,
     /// The MQTT topic.
     pub topic: &'static str,
-    /// The default twin id in an agent's map.
+    /// The default pattern for the twin id when the preset is used in an agent's map.
     pub twin_in_site: &'static str,
-    /// The default twin id in a template's `messages`.
+    /// The default pattern for the twin id when the preset is used in a template's `messages`.
     pub twin: &'static str,
     values: &'static str,
     time: &'static str,

@@ -49,8 +49,8 @@ fn parse_form(text: &str) -> Option<Value> {
     messages.next().filter(|_| messages.next().is_none())
 }
 
-/// Rewrites tokens that are not valid JSON. Outside of objects, only NaN and infinities are rewritten, since a map may
-/// read such a payload as text.
+/// Rewrites tokens that are not valid JSON. Outside of objects, the only bare words that are rewritten are NaN and
+/// infinities, since a map may read a payload of other words as plain text.
 fn repair(text: &str) -> String {
     let mut json = String::with_capacity(text.len());
     let mut open_objects = 0_usize;

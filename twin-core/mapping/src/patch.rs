@@ -37,7 +37,7 @@ impl ReportPatch {
         matches!(self.origin, ReportOrigin::Device | ReportOrigin::Redated)
     }
 
-    /// Removes a property without declaring a fault.
+    /// Makes the patch remove a property, without listing the property as unknown.
     pub(crate) fn remove(&mut self, path: &Path) {
         insert(&mut self.values, path, Value::Null);
     }
@@ -79,7 +79,7 @@ pub fn insert(patch: &mut Object, path: &Path, value: Value) {
     compose(patch, parents.iter().rfold(leaf, |inner, key| Object::from_iter([(key.to_string(), inner.into())])));
 }
 
-/// The leaves of an object with their paths: all members, at any depth, that are not non-empty objects.
+/// The leaves of an object, at any depth, with their paths. Every member except a non-empty object counts as a leaf.
 pub(crate) fn leaves(object: Object) -> Vec<(Path, Value)> {
     let mut leaves = Vec::new();
     let mut open = vec![(Path::root(), object)];

@@ -49,9 +49,9 @@ impl Template {
         parts.collect()
     }
 
-    /// Fills in the placeholders of a twin id. Characters that ids do not allow are percent-encoded rather than
-    /// dropped, so that names which differ in those characters stay distinct. The exception is a space, which becomes
-    /// `_`.
+    /// Fills in the placeholders of a twin id. In the values, a space becomes `_`. All other characters except ASCII
+    /// letters, digits and `-_.:` are percent-encoded rather than dropped, so that names which differ in those
+    /// characters stay distinct.
     pub fn twin_id(&self, value_of: impl Fn(&str) -> Option<String>) -> Result<TwinId, String> {
         const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
         let encoded = |text: String| utf8_percent_encode(&text.replace(' ', "_"), ENCODED).to_string();

@@ -38,7 +38,8 @@ pub struct Gap {
 /// the keys of a nested property.
 #[derive(Clone, Debug)]
 pub(crate) struct Validity {
-    /// The raw values that are invalid, by pattern. `None` disables the default checks.
+    /// The raw values that count as invalid, by property pattern. `None` (written `"none"`) disables the default checks
+    /// for the matching properties.
     invalid: Vec<(Patterns, Option<Vec<Value>>)>,
     valid: Vec<(Patterns, RangeInclusive<f64>)>,
 }

@@ -109,7 +109,7 @@ impl Sample {
         }
     }
 
-    /// Error messages for the invalid and unreadable parts of the reading.
+    /// Error messages for the invalid and unreadable parts of the reading. Gaps of kind `Null` give no message.
     pub fn problems(&self) -> impl Iterator<Item = String> {
         let gaps = self.gaps.iter().filter(|gap| gap.kind != GapKind::Null);
         gaps.map(|gap| format!("{}: {}", gap.path, gap.reason)).chain(self.time.clone().and_then(Result::err))
@@ -235,11 +235,11 @@ impl ValueMap {
         self.words.iter().find(|(_, meaning)| is_same(meaning, value)).map(|(word, _)| word.as_str())
     }
 
-    /// Splits a payload into its messages, oldest first. The messages are the items of the `each` list, or of a
-    /// top-level list if none of the map's pointers points into that list.
+    /// Splits a payload into its messages, oldest first. The messages are the items of the `each` list. If the payload
+    /// is itself an array, they are its items, unless one of the map's pointers points into that array.
     ///
-    /// If the map has `time`, an item without a timestamp is an error, since it would count as a current reading and
-    /// could end an alarm.
+    /// If the map has `time`, a list item without a timestamp is an error, since it would count as a current reading
+    /// and could end an alarm.
     pub fn items<'a>(&self, payload: &'a Value) -> Result<Vec<Result<&'a Value, String>>, String> {
         let mut items = Vec::new();
         match (self.list_in(payload), payload.as_array().filter(|_| !self.reads_list(payload))) {
@@ -297,7 +297,7 @@ impl ValueMap {
     }
 
     /// Reads all readings of a payload, oldest first. A message's past readings (its `history` list) precede its live
-    /// reading. `check` refuses a live reading that the map does not apply to.
+    /// reading. The callback `check` returns an error for a live reading that the map does not apply to.
     pub fn samples(
         &self,
         payload: &Value,
@@ -378,8 +378,8 @@ impl ValueMap {
         sample
     }
 
-    /// Returns a `Gap` (a property without a valid value) for each property that is mapped to the whole payload. Used
-    /// when the payload is unreadable.
+    /// Returns a `Gap` (a property without a valid value) for each property that is mapped to the whole payload, unless
+    /// its default validity checks are disabled. Used when the payload is unreadable.
     pub fn unreadable(&self, error: &str, property: Option<&str>) -> Vec<Gap> {
         let whole = self.reported.iter().filter(|(name, pointer)| pointer.is_empty() && *name != "*");
         let paths = whole.map(|(name, _)| Path::from_keys([Self::name_of(name, property)]));
@@ -460,7 +460,7 @@ pub fn check_property(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Replaces the characters that a property's name cannot contain.
+/// Replaces each character that a property's name cannot contain with `_`.
 fn property_name(text: &str) -> String {
     text.replace(|c| !is_name_char(c), "_")
 }

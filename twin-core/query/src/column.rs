@@ -36,7 +36,7 @@ fn of_number(number: f64) -> u32 {
     FIRST_NUMBER | ordered >> 1
 }
 
-/// A filter that admits the fingerprints of a field for which a query's condition can hold.
+/// A filter on one field's fingerprints. Admits every fingerprint for which the query's condition can hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnFilter<'q> {
     /// The filtered field. Its value depends only on the twin's head, hot and desired rows.

@@ -342,7 +342,7 @@ impl TwinField {
             Self::AuthenticationType => &["sas", "selfSigned", "certificateAuthority", "none"],
             Self::Convergence(_) => &["pending", "delivered", "applied", "rejected", "superseded"],
             Self::Job(JobField::Type) => &["scheduleUpdateTwin", "scheduleDeviceMethod"],
-            // The Azure-compatible API spells it `canceled`.
+            // The Azure-compatible API spells the status `cancelled` as `canceled`, so both spellings are accepted.
             Self::Job(JobField::Status) => {
                 &["pending", "scheduled", "running", "completed", "failed", "cancelled", "canceled"]
             }

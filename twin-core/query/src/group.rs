@@ -178,7 +178,7 @@ impl<'q> GroupAggregator<'q> {
 /// that field.
 struct FinishedGroup {
     common: Vec<Option<Value>>,
-    /// The aggregate of each selected item; `None` for items that are plain fields.
+    /// The aggregate of each selected item; `None` for a plain field, and for an aggregate over no values.
     aggregates: Vec<Option<Value>>,
 }
 

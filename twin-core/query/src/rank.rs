@@ -41,7 +41,7 @@ fn kind(scalar: Scalar<'_>) -> u8 {
 pub struct TopRows<T> {
     orders: Vec<SortOrder>,
     limit: usize,
-    /// The rows kept so far. The lowest-ranked row is at the top of the heap.
+    /// The rows kept so far. The row that sorts last is at the top of the heap.
     kept: BinaryHeap<RankedRow<T>>,
     seen: u64,
     budget: ByteBudget,

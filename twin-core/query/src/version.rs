@@ -38,8 +38,8 @@ impl<'a> SoftwareVersion<'a> {
     }
 }
 
-/// The sort key of a version component: its text without trailing digits, then the numeric value of those digits,
-/// however many there are.
+/// The sort key of a version component: its text without trailing digits, then the numeric value of those digits. The
+/// digits are compared by length and then as text, so that the number cannot overflow.
 fn sort_key(part: &str) -> (&str, usize, &str) {
     let text = part.trim_end_matches(|character: char| character.is_ascii_digit());
     let digits = part[text.len()..].trim_start_matches('0');

@@ -84,7 +84,8 @@ fn name_site(command: &mut TwinCommand, claimed_by: &SiteId) {
 
 impl CellHandle {
     /// Refuses a command for a twin that belongs to another cell. Allows a command that can create the twin in an
-    /// explicitly named site, since that site may take over the id.
+    /// explicitly named site, since that site may take over the id. If a site of this cell has claimed the id, fills
+    /// that site into a PUT that names no site.
     pub(crate) fn check_claim(&self, twin: &TwinId, command: &mut TwinCommand) -> Result<(), Refusal> {
         let registry = &self.node.registry;
         // A caller who is limited to a site of this cell has no twins in other cells, and must not learn that such
@@ -413,8 +414,8 @@ impl CellHandle {
     /// Voids this cell's claims on `ids` up to the given claim numbers, and checks that the cell has no twins with
     /// these ids. Returns the version floor of each free id.
     ///
-    /// **Invariant:** the checks are commands for the grains, so they run after every command that was submitted under
-    /// a claim that is now void.
+    /// **Invariant:** each existence check is a command for the id's grain, so it runs after every command that was
+    /// submitted under a claim that is now void.
     #[boxed_future]
     pub(crate) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<FreedIdFloors, Refusal> {
         let lead = self.store.lead()?;

@@ -16,14 +16,15 @@ impl CellHandle {
     /// grain. If `limit` names a site, twins of other sites are treated as missing.
     ///
     /// # Errors
-    /// [`Refusal::NotFound`], or a retryable refusal if another node leads or the twin's site is moving between cells.
+    /// [`Refusal::NotFound`] if the twin does not exist, or `Refusal::SiteNotFound` if `limit` names an unknown site. A
+    /// retryable refusal if another node leads, the twin's site is moving between cells, or the rows cannot be read.
     pub async fn history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
         self.store.confirm_committed().await?;
         // For a missing twin, check only the site that the caller is limited to, if any. Such a caller must not learn
         // about twin ids in other cells.
         let closed = |site: Option<&SiteId>| self.directory.closed_to(twin, site.or(limit)).map_or(Ok(()), Err);
-        // Check both before and after the read that the site accepts commands. During the read, a site that is moving
-        // in may still lack the twin, and yet its move may have finished by the second check.
+        // Check both before and after the read that the site accepts commands. A check afterwards is not enough: the
+        // read may miss a twin whose site is still moving in, and the move may finish before that check.
         let closed_before = closed(None);
         let found = self.stored_history(twin, limit).await?;
         closed(found.as_ref().map(|(site, _)| site))?;

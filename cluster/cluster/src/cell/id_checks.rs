@@ -96,8 +96,8 @@ async fn ask(
     if results.len() == count { Ok(results) } else { Err(owner_changed()) }
 }
 
-/// Returns a refusal if a device list or a template assigns the twin's id to a site other than `site`. The check passes
-/// if the id is also on the device list of `site`.
+/// Returns a refusal if a device list or a template assigns the twin's id to a site other than `site`. Always passes if
+/// the twin already exists in this cell, or its id is also on the device list of `site`.
 pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
     if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin)? {
         return Ok(());

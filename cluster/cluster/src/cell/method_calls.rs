@@ -59,7 +59,8 @@ impl CellHandle {
     }
 
     /// Calls a reserved method of a box. The method's name begins with a control character, so API callers cannot
-    /// invoke it. The `order` lock is released once the call is sent.
+    /// invoke it. The `order` lock is released once the call is sent, so calls are sent in the order in which they
+    /// acquired that lock.
     pub(crate) async fn call_reserved_method(
         &self,
         twin: &TwinId,
@@ -255,8 +256,8 @@ impl OpenCallGuard {
         let bytes = if let MethodCallOutcome::Answered { payload, .. } = &end { payload.len() } else { 0 };
         let close = TwinCommand::CloseCall { call: self.call, end };
         if let Err(refusal) = self.cell.call(&self.twin, close, bytes).await {
-            // The device has already acted, so the caller still gets the answer. A repeated request will get an unknown
-            // outcome.
+            // Only log the failure: the device may already have acted, so the caller still gets the call's result. A
+            // repeated request will get an unknown outcome.
             tracing::warn!(twin = %self.twin, call = %self.call, %refusal, "failed to commit method call outcome");
         }
     }

@@ -55,8 +55,8 @@ impl CellHandle {
         self.store.replay(after, wants)
     }
 
-    /// The site's incarnation, which is higher than that of every deleted site with the same id; 0 if there is no such
-    /// site.
+    /// The site's incarnation, which is higher than that of every deleted site with the same id. Returns 0 if `site`
+    /// does not exist.
     pub fn site_incarnation(&self, site: &SiteId) -> Result<u64, Refusal> {
         self.directory.site_incarnation(site)
     }

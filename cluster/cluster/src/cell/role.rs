@@ -80,8 +80,8 @@ impl CellHandle {
         self.route.open_rest(to, client, is_download).await
     }
 
-    /// Opens a connection to the leader's MQTT server on behalf of a device that connected to this standby. The
-    /// returned future resolves when that node no longer leads.
+    /// Opens a connection to the leader's MQTT server on behalf of a device that connected to this standby. Returns the
+    /// stream, and a future that resolves when the connected node no longer leads.
     pub async fn open_device(
         &self,
         client: DeviceConnectionInfo,

@@ -19,7 +19,8 @@ impl CellHandle {
     /// Runs a read command on the local replica's applied state.
     ///
     /// # Errors
-    /// [`Refusal::Invalid`] if the command is a write; otherwise the command's own errors.
+    /// [`Refusal::Invalid`] if the command is a write. Also fails if the twin cannot be loaded, or the command itself
+    /// is refused.
     pub async fn read_stale(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         if !command.is_read() {
             return Err(Refusal::Invalid {
@@ -42,7 +43,7 @@ impl CellHandle {
     /// Lists a page of twins from the local replica, ordered by site and id.
     ///
     /// # Errors
-    /// As for [`CellHandle::list_twins`].
+    /// Fails if the query's site is unknown or in another cell, its cursor is invalid, or rows cannot be read.
     pub async fn list_twins_stale(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();

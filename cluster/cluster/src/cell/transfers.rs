@@ -46,8 +46,8 @@ impl CellHandle {
         TransferHold { _guard: self.transfer_locks.transfers.clone().write_owned().await }
     }
 
-    /// Blocks the transfer of twin ids between cells. Call it on the first cell's leader, after pausing the transfers
-    /// of all cells.
+    /// Blocks new claims on twin ids until the guard is dropped, so that no id passes between cells. Call this on the
+    /// first cell's leader, after pausing the transfers of all cells.
     pub async fn hold_claims(&self) -> TransferHold {
         TransferHold { _guard: self.transfer_locks.claims.clone().write_owned().await }
     }

@@ -191,7 +191,8 @@ impl CellHandle {
     }
 }
 
-/// Counts a page of twins in file order. Like a query, it reads the rows without loading the twins.
+/// Counts a page of twins, in the order in which their rows are stored. Like a query, it reads the rows without loading
+/// the twins.
 fn count_twins(
     cell: &CellHandle,
     counts: &mut CountsBySite,
@@ -308,7 +309,7 @@ fn add_damaged(counts: &mut CountsBySite, site: Option<SiteId>, key: &[u8]) {
     }
 }
 
-/// Counts the open alarms in a page of the twins that have ever raised an alarm.
+/// Scans a page of the twins that have ever raised an alarm, and counts those with a recent open alarm.
 fn count_alarms(
     cell: &CellHandle,
     counts: &mut CountsBySite,

@@ -41,7 +41,8 @@ impl CellHandle {
     /// treated as missing.
     ///
     /// # Errors
-    /// Fails without running any command if the twin or the site is not in this cell.
+    /// Fails without running any command if the twin or the site is not in this cell, or if the twin belongs to a box
+    /// and the caller may not change it.
     pub(crate) async fn call_in_order(
         &self,
         twin: &TwinId,
@@ -117,7 +118,8 @@ impl CellHandle {
         Ok(TwinCommand::InSite { site: site.clone(), command: Box::new(command) })
     }
 
-    /// Submits a batch of commands in order. Equivalent to [`CellHandle::submit`] for each, but cheaper.
+    /// Submits a batch of commands in order, more cheaply than calling [`CellHandle::submit`] for each. In a cluster of
+    /// one cell, the batch is usually admitted as a whole, and `check_box_twin` is not applied.
     pub fn submit_all(&self, mut batch: Vec<SubmittedMessage>) {
         if self.registry().has_further_cells() {
             for SubmittedMessage { twin, command, bytes, reply } in batch {

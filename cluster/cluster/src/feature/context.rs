@@ -280,7 +280,7 @@ impl FeatureContext {
         }
     }
 
-    /// Returns a site's epoch, which increases with each move, or `None` if the site was deleted.
+    /// Returns a site's epoch, which increases with each move, or `None` if the site does not exist.
     ///
     /// A feature calls this before it writes a site's rows, while holding a lock that its [`Feature::settle_site`] also
     /// takes.

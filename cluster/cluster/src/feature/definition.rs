@@ -117,7 +117,7 @@ pub(crate) struct FeatureHooks {
     pub(crate) lead: fn(FeatureContext, LeaderHandle) -> BoxFuture<'static, ()>,
     pub(crate) run_on_node: fn(FeatureContext) -> BoxFuture<'static, ()>,
     pub(crate) hook: CreateHook,
-    /// Takes an encoded request, and returns the encoded result.
+    /// The type-erased `Feature::answer`: takes an encoded request, and returns the encoded result.
     pub(crate) answer: fn(FeatureContext, Vec<u8>) -> BoxFuture<'static, Vec<u8>>,
     pub(crate) answer_gateway: AnswerGateway,
     pub(crate) settle_site: fn(FeatureContext, SiteId) -> BoxFuture<'static, ()>,

@@ -108,7 +108,7 @@ impl HookContext {
         row.and_then(|row| decode::<SiteRow>("site", &row).ok()).is_none_or(|row| row.has_system_alarms)
     }
 
-    /// Returns whether a gateway's credentials have been removed. `false` if its row cannot be read.
+    /// Returns whether a gateway was removed, or has no row. `false` if its row cannot be read.
     pub fn is_gateway_removed(&self, gateway: &GatewayId) -> bool {
         let Ok(row) = self.reader.get(Family::Gateway, &gateway::key(gateway)) else { return false };
         row.is_none_or(|row| decode::<GatewayRow>("gateway", &row).is_ok_and(|row| row.removed))

@@ -24,8 +24,8 @@ impl FeatureContext {
     /// Sends a request to the leader of a cell, which may be this node.
     ///
     /// # Errors
-    /// The feature's own refusal, or [`Refusal::Unavailable`] if the cell has no leader or its leader changes. With
-    /// several cells, the message names the cell.
+    /// The feature's own refusal, or [`Refusal::Unavailable`] if the cell has no leader, or its leader changes or does
+    /// not respond in time. With several cells, the message names the cell.
     pub async fn ask<F, R>(&self, cell: CellId, request: R) -> Result<R::Response, Refusal>
     where
         F: Feature,

@@ -52,7 +52,8 @@ impl NodeHandle {
         self.drop_cell(cell).await
     }
 
-    /// Returns the fence for a former member. Runs on the cell's leader.
+    /// Returns the fence for a former member. Runs on the cell's leader, and is refused until the removal of `replica`
+    /// from the membership has been applied.
     #[boxed_future]
     pub(super) async fn fence_for(&self, cell: CellId, replica: ReplicaId) -> Result<LogId, Refusal> {
         let raft = self.led_cell(cell)?.raft()?;

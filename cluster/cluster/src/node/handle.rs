@@ -54,7 +54,7 @@ thread_safe! {
         /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites. The
         /// numbers include sites that this node has placed since that count.
         pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
-        /// Signals for the site moves that this node drives.
+        /// The state through which this node wakes and pauses the site moves that it drives.
         pub(crate) moves: MoveSignals,
         pub(crate) controller: crate::registry::controller::ControllerState,
         /// Permits for queries that scan all twins.
@@ -127,7 +127,7 @@ impl NodeHandle {
         }
     }
 
-    /// The site's cell, if this node leads that cell.
+    /// The site's cell, if this node leads that cell. An unknown site counts as belonging to the first cell.
     pub(crate) fn led_cell_of_site(&self, site: &SiteId) -> Option<CellHandle> {
         let cell = self.registry().cell_of_site(site).ok()?.unwrap_or(FIRST_CELL);
         self.cell(cell).filter(|part| part.role().is_active())

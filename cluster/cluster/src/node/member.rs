@@ -26,7 +26,8 @@ impl NodeHandle {
     }
 
     /// Drains this node: it hands over the cells that it leads, and avoids leading until it stops, for at most an hour.
-    /// Fails without effect if no other node can lead the first cell.
+    /// Fails without effect if this is the only node, or if it leads the first cell and cannot hand that cell over. If
+    /// the handover of a further cell fails, returns that error, but the node stays drained.
     pub async fn drain(&self) -> Result<(), NodeChangeError> {
         self.membership.drain(&self.first_cell().raft()?).await?;
 

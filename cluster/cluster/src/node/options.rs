@@ -31,7 +31,7 @@ pub enum StartError {
     /// The storage failed during startup.
     #[error(transparent)]
     Storage(twin_storage::StorageFailure),
-    /// The cluster that the disk was recovered from is still running.
+    /// This node's lineage conflicts with that of other running nodes.
     #[error(transparent)]
     OtherLineage(#[from] LineageMismatch),
     /// The cluster uses a feature that this release does not have.

@@ -47,8 +47,8 @@ twin_core::requests! {
         Standing(CellId) -> ReplicaStanding,
         /// Asks any node whether this group was removed or abandoned.
         GivenUp(CellId) -> bool,
-        /// Tells the first cell's leader that the group `old` was recovered as the group `into`. `span` is the index of
-        /// the range of `LINEAGE_SPAN` numbers into which the new group's version floors were raised.
+        /// Tells the first cell's leader that the group `old` was recovered as the group `into`. `span` is the level of
+        /// the new group's version floors, in multiples of `LINEAGE_SPAN`.
         Recovered { old: CellId, into: CellId, span: u64 } -> (),
         /// Asks the first cell's leader to grant claims on twin ids to sites of the further cell `cell`. Each id is
         /// paired with the site that wants it.
@@ -111,7 +111,7 @@ twin_core::requests! {
         Stopping(ReplicaId) -> (),
         /// Asks a node for its capabilities, and its lowest round-trip time to each zone.
         Profile -> Announcement,
-        /// Asks a cell's leader which of its sites have MQTT devices.
+        /// Asks a cell's leader which of its sites have had MQTT devices.
         MqttSites(CellId) -> BTreeSet<SiteId>,
         /// Asks a node for the newest Raft membership in its replica of a further cell.
         Voters(CellId) -> NewestVoters,

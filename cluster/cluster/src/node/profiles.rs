@@ -71,7 +71,7 @@ impl NodeHandle {
         Ok(Announcement { abilities: self.options.abilities.clone(), distances })
     }
 
-    /// The profiles of the nodes that respond.
+    /// Collects the profiles of this node and of the other nodes that respond.
     #[boxed_future]
     pub(crate) async fn profiles(&self) -> Result<BTreeMap<ReplicaId, NodeProfile>, Refusal> {
         let mut silences = self.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();

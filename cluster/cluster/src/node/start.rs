@@ -40,7 +40,7 @@ use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {
     /// Starts the first cell, which holds the registry, on the current tokio runtime. Founds a new cluster if the
-    /// storage is empty.
+    /// storage is empty and the node has not joined a cluster.
     #[boxed_future]
     pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
         let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
@@ -398,8 +398,7 @@ async fn trim_grains(cell: Arc<CellStore>, stop: CancellationToken) {
 }
 
 impl CellHandle {
-    /// Spawns a task, and cancels it when this replica stops. The task itself only needs to watch for the node's
-    /// shutdown.
+    /// Spawns a task that is cancelled when this replica or the whole node stops.
     fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.node.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
     }

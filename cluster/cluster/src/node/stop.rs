@@ -15,8 +15,8 @@ impl NodeHandle {
         self.tasks.close();
         self.tasks.wait().await;
 
-        // Writes that wait for disk space may fail now: their callers were already told that the disk is full, and none
-        // was acknowledged.
+        // Let writes that are waiting for disk space fail. Their callers were already told that the disk is full, and
+        // no such write was acknowledged.
         if let Some(storage) = &*self.storage.lock() {
             storage.give_up_waiting();
         }

@@ -1,7 +1,7 @@
 //! Chooses a cell's voters: they are spread over zones as far apart as possible, unless that increases commit latency.
 //!
-//! A commit waits for the voter nearest to the leader. Two voters therefore share the leader's zone only if the
-//! round-trip time to every other zone is longer by at least [`NEAR_VOTER_MARGIN`].
+//! A commit waits for the voter nearest to the leader. Two voters therefore share the leader's zone only if a commit
+//! through any other zone would be slower by at least [`NEAR_VOTER_MARGIN`].
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -133,8 +133,8 @@ pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, home: &str, candidates: &[
     voters
 }
 
-/// The zone whose loss would stop the cell: the narrowest zone that contains two of the three voters. `None` if that
-/// zone contains every node that could vote.
+/// The zone whose loss would stop the cell: the narrowest zone that contains two of the three voters. `None` if no two
+/// voters share a zone, or if that zone contains every node that could vote.
 pub(crate) fn critical_zone(voters: &[&str], nodes: &[&str]) -> Option<String> {
     let (one, other) = pairs(voters).max_by_key(|(one, other)| nearness(one, other))?;
     let zone = one.split('/').take(nearness(one, other)).collect::<Vec<_>>().join("/");

@@ -50,8 +50,8 @@ pub struct CellView {
     pub has_lost_majority: bool,
     /// For a further cell without a leader, the responding node with the most recent replica.
     pub survivor: Option<String>,
-    /// The narrowest zone whose loss would stop the cell; `None` if that zone contains every node that may hold a
-    /// replica of the cell.
+    /// The narrowest zone whose loss would stop the cell; `None` if no two voters share a zone, or if that zone
+    /// contains every node that may hold a replica of the cell.
     pub critical_zone: Option<String>,
 }
 
@@ -231,7 +231,7 @@ impl RegistryHandle {
     /// Removes a further cell. Must be called on the first cell's leader.
     ///
     /// # Errors
-    /// [`CellChangeError::NotEmpty`]: the cell has sites, or a site is moving to or from it.
+    /// [`CellChangeError::NotEmpty`]: the cell has sites, a site is moving to or from it, or it is the first cell.
     pub async fn remove_cell(&self, name: &str) -> Result<(), CellChangeError> {
         self.node.registry.remove_cell(name).await
     }

@@ -1,4 +1,4 @@
-//! The master key from which the keys of MQTT devices are derived, and the sites of AWS certificates.
+//! Manages the master key from which the keys of MQTT devices are derived, and looks up the site of an AWS certificate.
 
 use std::time::Duration;
 

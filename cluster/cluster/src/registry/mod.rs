@@ -2,7 +2,8 @@
 //! the handle to it.
 //!
 //! - [`directory`]: the rows, and the rules of claims and moves;
-//! - [`moves`], [`auto_placement`] and [`cell_recovery`]: changes of a site's cell, driven by the first cell's leader;
+//! - [`moves`], [`auto_placement`] and [`cell_recovery`]: changes of a site's cell, which the first cell's leader
+//!   commits;
 //! - [`controller`]: the placement of leaders, replicas, cells and sites;
 //! - [`fleet`]: the enrolment of boxes.
 

@@ -23,8 +23,9 @@ impl RegistryHandle {
         Ok(self.node.registry.cells()?.into_iter().map(|row| row.cell).collect())
     }
 
-    /// Resolves once the local registry has everything that was committed before the call. On the registry's leader it
-    /// returns immediately, without confirming leadership.
+    /// Resolves once the local registry has everything that was committed before the call, and fails if that takes
+    /// longer than `PEER_REQUEST_TIMEOUT`. On the registry's leader it returns immediately, without confirming
+    /// leadership.
     pub(crate) async fn wait_until_current(&self) -> Result<(), Refusal> {
         let first = self.node.first_cell();
         if first.role().is_active() {
@@ -63,7 +64,7 @@ impl RegistryHandle {
     /// Like `placement`, but asks the registry's leader, so that the result reflects all commits made before the call.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: no leader is known.
+    /// [`Refusal::Unavailable`]: the leader is unknown, does not respond, or cannot confirm its leadership.
     #[boxed_future]
     pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
         if self.node.role_in(FIRST_CELL).is_active() {
@@ -100,8 +101,9 @@ impl RegistryHandle {
     }
 
     /// Chooses the default cell for a new site: the further cell with the fewest sites, so that the first cell stays
-    /// reserved for the registry. Skips cells that are down. Choosing by twin count would send a retail chain's 500
-    /// new, empty sites to one cell. The controller moves sites once their sizes and distances are known.
+    /// reserved for the registry. Skips cells that are down, and returns the first cell if no further cell is up.
+    /// Choosing by twin count would send a retail chain's 500 new, empty sites to one cell. The controller moves sites
+    /// once their sizes and distances are known.
     pub fn cell_for_new_site(&self) -> Result<CellId, Refusal> {
         let registry = &self.node.registry;
         if !registry.has_further_cells() {

@@ -235,7 +235,7 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Asks each cell's leader for its voters.
+    /// Fetches each cell's report from its leader; `None` for a cell whose leader does not provide a report.
     async fn reports(&self) -> Result<Vec<(CellRow, Option<CellReport>)>, Refusal> {
         let cells = self.node.registry.cells()?;
         let reports = join_all(cells.iter().map(|row| fetch_report(&self.node, row.cell, false))).await;

@@ -92,7 +92,8 @@ enum EpochEndReason {
     Refused(String),
     #[error("Raft entry not accepted: {0}")]
     NotAccepted(String),
-    /// Another term began. This is normal when nodes are restarted, and does not count as a fault.
+    /// This node is no longer the leader, or another term began. This is normal when nodes are restarted, and does not
+    /// count as a fault.
     #[error("leadership lost: {0}")]
     LeadOver(String),
     #[error("commit timed out after {COMMIT_DEADLINE:?}")]

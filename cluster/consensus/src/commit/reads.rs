@@ -89,8 +89,8 @@ impl ReadConfirmer {
 }
 
 impl ReadConfirmerState {
-    /// Succeeds if `epoch` is still running. `term` is the term in which a quorum confirmed this leader; `None` if no
-    /// round was run.
+    /// Succeeds if `epoch` is still running, and `term` is that epoch's term. `term` is the term in which a quorum
+    /// confirmed this leader; `None` if no round was run, in which case only the epoch is checked.
     fn verdict(&self, epoch: LeaderEpoch, term: Option<u64>) -> Result<(), Refusal> {
         let is_current = self.epoch.load(Ordering::Acquire) == epoch.0
             && term.is_none_or(|term| self.term.load(Ordering::Acquire) == term);

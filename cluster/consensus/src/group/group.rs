@@ -45,7 +45,7 @@ pub struct GroupOptions<H> {
     pub host: Arc<H>,
     /// The counters that the committer updates.
     pub counters: Arc<CommitCounters>,
-    /// A deliberate bug to enable, which checks that the load tests' audit detects it.
+    /// A deliberate bug to enable, in order to check that the load tests' audit detects it.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
     pub replica: ReplicaId,

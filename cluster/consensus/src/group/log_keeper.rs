@@ -39,7 +39,7 @@ pub(super) struct LogPurger {
 }
 
 impl LogPurger {
-    /// Runs until stopped.
+    /// Purges the log as the `durable` checkpoint advances, until `stop` is cancelled.
     #[boxed_future]
     pub(super) async fn run(self, mut durable: watch::Receiver<Option<LogId>>, stop: CancellationToken) {
         // `None` forces a purge at the first checkpoint after a start. That checkpoint covers the previous run's log,

@@ -11,7 +11,7 @@ use twin_storage::consensus::Raft;
 
 use crate::limits::CORE_CHECK_INTERVAL;
 
-/// Disables ticks whenever the core is waiting for the log. Runs until `stop`.
+/// Disables ticks whenever the core is waiting for the log. Runs until `stop` is cancelled.
 pub(super) async fn pause_ticks_while_core_is_blocked(raft: Raft, log: LogStore, stop: CancellationToken) {
     let mut checks = tokio::time::interval(CORE_CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -107,8 +107,8 @@ impl GroupPeers {
         &self.replication.acknowledged
     }
 
-    /// Asks another node up to which committed index this replica has acknowledged the log. 0 means that the node does
-    /// not know.
+    /// Asks another node for the highest committed index that this replica has acknowledged to it. Returns 0 if that
+    /// node does not know.
     pub async fn ask_acknowledged(&self, to: ReplicaId) -> io::Result<u64> {
         let (_open, mut answer) = self.open(to, PeerRequest::Acknowledged).await?;
         wire::read(&mut answer).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())

@@ -210,7 +210,8 @@ impl PeerLinks {
         self.inner.heard_at.lock().iter().map(|(replica, at)| (*replica, at.elapsed())).collect()
     }
 
-    /// QUIC's estimate of the round-trip time on the Raft connection to a node; `None` if there is no connection.
+    /// QUIC's estimate of the round-trip time on the Raft connection to a node; `None` if the connection is not open,
+    /// or is locked by another task.
     pub fn round_trip(&self, to: ReplicaId) -> Option<Duration> {
         self.measure(to, Connection::rtt)
     }

@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Two threads: one for Raft's core and the links, one for applying entries.
+/// Two worker threads, so that Raft's core and the links can run while entries are being applied.
 const THREADS: usize = 2;
 
 /// The dedicated runtime, which shuts down when dropped.

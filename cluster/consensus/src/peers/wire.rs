@@ -1,4 +1,4 @@
-//! Frames between nodes: a length in four bytes, then MessagePack.
+//! The format of frames between nodes: a four-byte big-endian length, then MessagePack.
 
 use std::io;
 use std::net::SocketAddr;
@@ -74,8 +74,8 @@ pub enum PeerRequest {
 }
 
 record! {
-    /// The state of a node's disk. The active node checks it before handing over leadership to that node, or relying on
-    /// that node as a voter.
+    /// The state of a node's disk. The active node checks a peer's disk before it hands over leadership to the peer, or
+    /// relies on the peer as a voter.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct DiskCondition {
         /// Whether the disk has space for writes, and has had space for some time.

@@ -108,7 +108,7 @@ impl AlarmQuery {
 struct PageBuilder {
     limit: usize,
     alarms: BTreeMap<AlarmCursor, ListedAlarm>,
-    /// The position up to which no alarm is missing from the page; `None` if none is missing up to the end of the list.
+    /// The position up to which the page is known to be complete; `None` if it is complete up to the end of the list.
     end: Option<AlarmCursor>,
 }
 

@@ -35,8 +35,8 @@ impl Batch<'_> {
         self.note_changed_alarms(site);
     }
 
-    /// Adds a cleared alarm to the site's record. Also stores the alarm for the notification feature, which may not
-    /// have seen it while it was open.
+    /// Adds a cleared alarm to the site's record, if records are kept. If a notification policy exists, also stores the
+    /// alarm for the notification feature, which may not have seen the alarm while it was open.
     pub(crate) fn end_alarm(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) {
         let definitions = self.runtime.definitions();
         if definitions.keeps_record() {

@@ -214,7 +214,8 @@ impl<'a> Batch<'a> {
 
     /// Reads a row that is written by [`Self::set`]. An unreadable row is logged, and counts as absent.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &Bytes) -> Option<T> {
-        // Skip cached values that are already applied. They may be stale if the site has since been in another cell.
+        // Skip cached values that are already applied. They may be stale if the site has since moved to another cell
+        // and back.
         let in_flight = || self.ledger.in_flight.get(key).filter(|(ticket, _)| !self.runtime.lead.is_applied(*ticket));
         match self.tracked.get(key).or_else(|| in_flight().map(|(_, value)| value)) {
             Some(value) => keys::parse(value.as_ref()?).ok(),

@@ -87,8 +87,8 @@ impl Automation {
         let stored = if is_poll { None } else { self.stored_edit_policy(&gateway.site).await? };
         let leader = self.leader()?;
         let definitions = leader.runtime.definitions();
-        // Enable edits only if there is a stored policy, or a rule or behaviour that runs in a store. Without one of
-        // these, some node may be too old to read edit rows.
+        // Enable edits only if there is a stored policy, or a rule or behaviour that runs in a store. Otherwise a node
+        // may run a release that cannot read edit rows.
         let is_used = stored.is_some()
             || definitions.rules.iter().any(|rule| rule.runs_in_store)
             || definitions.behaviours.iter().any(|behaviour| behaviour.runs_in_store);
@@ -269,7 +269,8 @@ impl Automation {
         Ok(all.iter().filter(|row| row.site == *site).take(SITE_EDIT_TOKENS_MAX).map(token).collect())
     }
 
-    /// Submits an edit for a verdict, and audits it if a person made it. An error means that the box must retry.
+    /// Submits an edit for a verdict, and writes it to the audit log unless it is malformed or was made by a rule or
+    /// behaviour. An error means that the box must retry.
     async fn judge(
         &self,
         gateway: &GatewayId,

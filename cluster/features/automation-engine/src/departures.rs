@@ -48,7 +48,7 @@ pub(crate) fn timeline(reader: &GroupReader, site: &SiteId, twin: &TwinId) -> Re
 }
 
 impl Batch<'_> {
-    /// A twin's departures with their keys, latest first.
+    /// A twin's departures with their keys, latest first, up to `DEPARTURES_SEARCHED_MAX` of them.
     fn departures(&self, site: &SiteId, twin: &TwinId) -> impl Iterator<Item = (Bytes, Box<Departure>)> {
         let mut next = Some(key(site, twin, None));
         std::iter::from_fn(move || {
@@ -71,7 +71,7 @@ impl Batch<'_> {
     pub(crate) fn record_departure(&mut self, site: &SiteId, twin: &TwinId, mut departure: Box<Departure>) {
         let latest = self.departures(site, twin).next();
         if let Some((_, mut before)) = latest {
-            // Release 0.2.0 does not number departures.
+            // Find an unused number for the previous departure, since release 0.2.0 does not number departures.
             while self.get::<RecordRow>(&key(site, twin, Some(before.number))).is_some() {
                 before.number += 1;
             }

@@ -52,8 +52,8 @@ impl Automation {
 
     /// Creates or replaces a definition. When this returns, all reachable cells use the definition.
     ///
-    /// A sink without `url` keeps its stored URL. A different `url` discards the stored token, and generates a signing
-    /// secret.
+    /// A sink without `url` keeps its stored URL. A different `url` discards the stored token, and generates a new
+    /// signing secret for a webhook.
     pub async fn put(
         &self,
         kind: DefinitionKind,

@@ -1,5 +1,5 @@
-//! Deletes series blocks that are older than `keep`, and the blocks of removed series. A deleted twin's blocks are
-//! retained for the site's report.
+//! Deletes series blocks that are older than their series' `keep` period, and the blocks of removed series. A deleted
+//! twin's blocks are retained for the site's report.
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
@@ -79,7 +79,8 @@ async fn expire_site(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
 fn is_due(leader: &Leader, definitions: &Definitions, (site, series): (&SiteId, u64), block: &SeriesBlock) -> bool {
     match definitions.block_layouts().find(|(number, _)| *number == series) {
         Some((_, layout)) => leader.runtime.running_time(site).is_some_and(|now| block.is_expired(layout.keep_ms, now)),
-        // A series' number is the revision that created it.
+        // A series' number is the revision that created it, so an unknown series with a number up to the current
+        // revision was removed.
         None => series <= definitions.revision && definitions.series_numbers().all(|number| number != series),
     }
 }
@@ -107,7 +108,8 @@ async fn delete(
     deleted.await?
 }
 
-/// A key that sorts after all keys with this prefix. Twin ids are ASCII, and no series has the highest number.
+/// Returns a key that sorts after all block keys with this prefix. Appending `0xff` bytes suffices, since twin ids are
+/// ASCII, and no series has the number `u64::MAX`.
 fn behind(prefix: &[u8]) -> Bytes {
     [prefix, &[0xff; 8]].concat().into()
 }

@@ -1,5 +1,5 @@
-//! A site's system alarms about its gateways and its unwatched twins. The findings of the health feature open and clear
-//! these alarms.
+//! A site's system alarms about its gateways, its unwatched twins and unknown devices. The health and ingest features
+//! open and clear these alarms.
 
 use twin_automation::limits::OFFLINE_ALARM_MS;
 use twin_automation::{Alarm, AlarmChange, AlarmSource, Ending, Environment as _, Stamp};
@@ -102,7 +102,8 @@ impl AlarmRows<'_, '_> {
 }
 
 impl Batch<'_> {
-    /// Returns whether a system alarm may open. An alarm that was cleared manually stays closed for five minutes.
+    /// Returns whether a system alarm may open. False if the site's system alarms are disabled, or if the alarm was
+    /// cleared manually in the last five minutes.
     fn may_open(&self, site: &SiteId, row: &SiteAlarms, name: &str) -> bool {
         let now = self.runtime.context.clock.wall();
         let is_recent = |stamp: &Stamp| stamp.by.is_some() && now.get().abs_diff(stamp.at.get()) < OFFLINE_ALARM_MS;

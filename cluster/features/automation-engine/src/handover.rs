@@ -30,7 +30,7 @@ impl Automation {
     #[boxed_future]
     pub(crate) async fn hand_over_messages(&self, site: &SiteId) {
         let Ok(leader) = self.leader() else { return };
-        // These retry loops stop when the leadership ends, and so does the site's deletion.
+        // These retry loops stop when the leadership ends, which also interrupts the site's deletion.
         let is_due = || leader.runtime.is_active() && self.is_deleting(site);
         while is_due() && hand_over_alarms(&leader, site).await.is_err() {
             pause(RETRY_PAUSE).await;

@@ -64,7 +64,8 @@ pub(crate) fn edit(site: &SiteId, is_overruled: bool, slot: Option<u64>) -> Byte
 }
 
 /// The key of a series block: site, series, block number, twin. If `twin` is `None`, the key prefix of that block for
-/// all twins. The block number precedes the twin so that the database's pages fill up.
+/// all twins. The block number precedes the twin so that new blocks are adjacent, and fill the database's pages
+/// densely.
 pub(crate) fn block(site: &SiteId, series: u64, block: u32, twin: Option<&TwinId>) -> Bytes {
     let twin = twin.map_or("", TwinId::as_str).as_bytes();
     joined(&RowType::SERIES_BLOCK, site, &[&series.to_be_bytes(), &block.to_be_bytes(), twin])

@@ -30,7 +30,8 @@ pub const SINK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The number of equal shares that a queue's size limit is divided into. One share is reserved for alarms, and a full
 /// queue is trimmed one share at a time.
 pub const QUEUE_PARTS: u64 = 16;
-/// Maximum number of items in one delivery turn of a sink, and in one removal. Their deletions fit in one log entry.
+/// Maximum number of items that one delivery turn of a sink sends, or that are removed from a queue at once. Their
+/// deletions fit in one log entry.
 pub const TURN_ITEMS_MAX: usize = 4096;
 /// Maximum total size of the items in one delivery turn of a sink.
 pub const TURN_BYTES_MAX: usize = 1024 * 1024;
@@ -116,8 +117,8 @@ pub const ROUND_TIME_MAX: Duration = Duration::from_millis(20);
 pub const ROUND_OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Pause before a runner that could not be started, or a suspended behaviour, is tried again.
 pub const RUNNER_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Number of turns of one behaviour in one site that may exhaust their time or memory within [`OVERRUN_WINDOW`] before
-/// the behaviour is suspended there. That many overruns take a sixth of a runner's time.
+/// A behaviour is suspended in a site once this many of its turns there have exhausted their time or memory, or
+/// crashed, within [`OVERRUN_WINDOW`]. That many overruns take a sixth of a runner's time.
 pub const OVERRUNS_MAX: u32 = 100;
 /// The window in which [`OVERRUNS_MAX`] is counted, and the duration of the resulting suspension.
 pub const OVERRUN_WINDOW: Duration = Duration::from_secs(60);
@@ -147,7 +148,7 @@ pub const ALARM_ROWS_SEEN_MAX: usize = 64 * 1024;
 /// Maximum number of offline gateways that are named in the details of a site's alarm.
 pub const GATEWAYS_NAMED_MAX: usize = 3;
 /// Maximum number of offline gateways per rule that are tracked to keep a site's alarm open. With the maximum number of
-/// rules, their names take 84 KiB of the site's row.
+/// rules, the gateways' names take 84 KiB of the site's row.
 pub const GATEWAYS_WATCHED_MAX: usize = 10;
 
 /// Maximum number of accepted edits that a site lists. The same limit applies separately to overruled edits. The twins'
@@ -172,8 +173,8 @@ pub const ALARM_REASON_BYTES_MAX: usize = 100;
 
 /// Interval at which expired blocks of series are deleted. A block spans at least 48 minutes.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Number of a series' block numbers that expiry must find without an expired block before it skips the series' newer
-/// blocks. More than one, since a few blocks may have been written under a wrong clock.
+/// Expiry skips a series' newer blocks once it has visited this many block numbers that hold no expired block. More
+/// than one, since a few blocks may have been written under a wrong clock.
 pub const EXPIRY_LIVE_BLOCKS: u32 = 8;
 
 /// Maximum number of tags per site. Every node reads the tags of all sites to find the sites of a role.

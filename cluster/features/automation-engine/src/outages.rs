@@ -24,7 +24,7 @@ record! {
         /// The name of the alarm.
         name: String,
         reason: String,
-        /// When the alarm is due, on the site's clock and in wall time.
+        /// When the alarm is due, on the site's clock. `alarm_at` is the same deadline in wall time.
         due: SiteTime,
         alarm_at: WallTime,
         devices: u64,

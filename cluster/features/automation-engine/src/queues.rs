@@ -155,7 +155,8 @@ pub(crate) struct SinkQueues {
 }
 
 impl SinkQueues {
-    /// Returns the next queue to trim, and its target size in bytes; `None` if all queues are within their limits.
+    /// Returns the next queue to trim, and its target size in bytes; `None` if no open site has a queue that needs
+    /// trimming.
     pub(crate) fn next_to_trim(&self, is_open: impl Fn(&SiteId) -> bool) -> Option<(SiteId, QueueRow, u64)> {
         let is_over = |row: &QueueRow| self.bytes > SINK_BYTES_MAX || row.bytes > QUEUE_BYTES_MAX;
         let mut over: Vec<_> = self.sites.iter().filter(|(_, row)| row.bytes > 0 && is_over(row)).collect();

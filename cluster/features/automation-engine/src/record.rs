@@ -92,8 +92,8 @@ impl Batch<'_> {
         }
     }
 
-    /// Adds a note, unless it repeats the last note, as happens after a retry. If the list is full, the new note
-    /// replaces the last note.
+    /// Adds a note, unless it has the same author and non-empty text as the last note, as happens after a retry. If the
+    /// list is full, the new note replaces the last note.
     fn add_note(&mut self, site: &SiteId, key: Bytes, note: Note) {
         let mut notes = notes_in(self.get(&key));
         if note.text.is_empty() || notes.last().is_none_or(|last| last.by != note.by || last.text != note.text) {

@@ -60,7 +60,7 @@ pub(crate) struct Runtime {
 /// Notifications that wake the actors.
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// Sinks were added or removed.
+    /// The set of jobs may have changed, for example because a sink was added or removed.
     pub(crate) jobs: Notify,
     /// A site's earliest deadline has moved to an earlier time.
     pub(crate) deadline: Notify,
@@ -137,8 +137,8 @@ impl Runtime {
         Ok(())
     }
 
-    /// Reads a site's clock, which resumes from its stored time. Returns `None` if the site has never had a deadline in
-    /// this cell.
+    /// Reads a site's clock, which resumes from its stored time. Returns `None` if the clock is not running, and no
+    /// stored time can be read.
     pub(crate) fn running_time(&self, site: &SiteId) -> Option<SiteTime> {
         let ahead_ms = self.clocks.read().get(site).copied();
         if let Some(ahead_ms) = ahead_ms {
@@ -192,7 +192,7 @@ impl Runtime {
     }
 }
 
-/// Reads sites' profiles from this node's copy of the registry.
+/// Returns a lookup that reads sites' profiles from this node's copy of the registry.
 pub(crate) fn site_lookup(context: &HookContext) -> SiteLookup {
     let registry = context.registry.clone();
     SiteLookup(Arc::new(move |site| {

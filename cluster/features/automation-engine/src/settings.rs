@@ -34,7 +34,7 @@ impl AutomationSettings {
 /// Counters since the node started. The effects of a turn are counted when they are proposed.
 #[derive(Debug, Default)]
 pub struct AutomationCounters {
-    /// Rules that started or ended.
+    /// Transitions of rules between active and inactive.
     pub rule_transitions: AtomicU64,
     /// Alarms that opened.
     pub alarms_opened: AtomicU64,
@@ -44,11 +44,11 @@ pub struct AutomationCounters {
     pub filter_refusals: AtomicU64,
     /// Items that receivers accepted.
     pub items_delivered: AtomicU64,
-    /// Items that were dropped from a full queue, or rejected by their receiver.
+    /// Items that were dropped from a full queue, were rejected by their receiver, or kept failing.
     pub items_dropped: AtomicU64,
     /// Deliveries that failed and are retried.
     pub delivery_failures: AtomicU64,
-    /// Turns of behaviours that ended.
+    /// Completed turns of behaviours, including failed turns. A successful call that has no effect is not counted.
     pub behaviour_turns: AtomicU64,
     /// Turns of behaviours that failed.
     pub behaviour_failures: AtomicU64,

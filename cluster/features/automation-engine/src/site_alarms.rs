@@ -120,7 +120,8 @@ impl Batch<'_> {
         }
     }
 
-    /// Acknowledges or clears an alarm of the site. Returns `None` if no such alarm is open.
+    /// Acknowledges or clears an alarm of the site. If the alarm has already cleared, an acknowledgement with a note
+    /// only adds the note. Otherwise returns `None` if no such alarm is open.
     pub(crate) fn act_on_site_alarm(
         &mut self,
         site: &SiteId,

@@ -27,7 +27,7 @@ use crate::sweep::unswept_sites;
 pub struct CellStatus {
     /// The revision of the definitions that the cell uses.
     pub revision: u64,
-    /// Number of sites whose twins have not all been woken since a rule or a series was edited.
+    /// Number of sites whose twins have not all been woken since a rule, a series or the site's profile was edited.
     pub sites_to_sweep: u64,
     /// The sinks.
     pub sinks: Vec<SinkStatus>,

@@ -1,4 +1,5 @@
-//! Wakes the twins that are affected by an edit of a rule or a series. Progress is stored for each site.
+//! Wakes the twins that are affected by an edit of a rule, a series or their site's profile. Progress is stored for
+//! each site.
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -28,8 +29,8 @@ pub(crate) async fn run(leader: &Leader) {
     }
 }
 
-/// The cell's sites that have not been swept for the current rules and series, each with the revision of its last
-/// sweep. Does blocking I/O.
+/// The cell's sites that have not been swept since the latest edit of the rules, the series or the site's profile, each
+/// with the revision of its last sweep. Does blocking I/O.
 pub(crate) fn unswept_sites(Leader { cell, runtime }: &Leader) -> Result<Vec<(SiteId, u64)>, Refusal> {
     let definitions = runtime.definitions();
     let mut sites = Vec::new();
@@ -46,8 +47,7 @@ pub(crate) fn unswept_sites(Leader { cell, runtime }: &Leader) -> Result<Vec<(Si
     Ok(sites)
 }
 
-/// The revision of the latest edit of a site's tags or time zone, capped at the revision of `definitions`. Does
-/// blocking I/O.
+/// The revision of the latest edit of a site's profile, capped at the revision of `definitions`. Does blocking I/O.
 fn profile_revision(cell: &FeatureContext, definitions: &Definitions, site: &SiteId) -> Result<u64, Refusal> {
     Ok(cell.site_profiles().of(site)?.revision.min(definitions.revision))
 }

@@ -45,7 +45,7 @@ pub struct AlarmCommand {
 pub struct SavedReminder {
     /// The reminder as it is now.
     pub reminder: ReminderView,
-    /// The twin had no reminder of this name.
+    /// True if the reminder is new, and false if it replaced a reminder of the same name.
     pub is_created: bool,
 }
 
@@ -93,7 +93,8 @@ impl Automation {
         self.ask_twin(twin, limit, twin_request::DeleteReminder(name)).await
     }
 
-    /// Acknowledges or clears a twin's alarm. Returns `None` if no such alarm is open.
+    /// Acknowledges or clears a twin's alarm. If the alarm has already cleared, an acknowledgement with a note only
+    /// adds the note. Otherwise returns `None` if no such alarm is open.
     pub async fn act_on_alarm(
         &self,
         twin: &TwinId,
@@ -114,7 +115,8 @@ impl Automation {
             .map(|(site, alarm)| with_notes(self.cell.reader(), ListedAlarm { site, twin: Some(twin.clone()), alarm })))
     }
 
-    /// Acknowledges or clears a site-level alarm. Returns `None` if no such alarm is open.
+    /// Acknowledges or clears a site-level alarm. If the alarm has already cleared, an acknowledgement with a note only
+    /// adds the note. Otherwise returns `None` if no such alarm is open.
     pub async fn act_on_site_alarm(
         &self,
         site: &SiteId,

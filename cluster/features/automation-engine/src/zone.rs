@@ -87,7 +87,7 @@ impl SiteZone {
         self.0.to_offset(timestamp(at)).seconds()
     }
 
-    /// The UTC offsets in seconds from now on, each with the time until which it applies.
+    /// The UTC offsets in seconds from `now` until `OFFSETS_AHEAD` later, each with the time until which it applies.
     pub(crate) fn offsets(&self, now: WallTime) -> Vec<(WallTime, i32)> {
         let end = now.plus(OFFSETS_AHEAD);
         let changes = self.0.following(timestamp(now)).map(|change| WallTime::new(change.timestamp().as_millisecond()));

@@ -117,7 +117,8 @@ pub(crate) fn not_uploaded(content: ContentId) -> Refusal {
 }
 
 impl Changes {
-    /// Refuses a plan that names content which was not uploaded, or that prefetches no content or too many contents.
+    /// Refuses a plan that names content which was not uploaded, or that sets `prefetch` but names no content or too
+    /// many contents.
     pub(crate) async fn check_contents(&self, plan: &ChangePlan) -> Result<(), Refusal> {
         let count = plan.contents().len();
         if plan.options.prefetch_ms.is_some() && !(1..=CHANGE_PREFETCH_CONTENTS_MAX).contains(&count) {

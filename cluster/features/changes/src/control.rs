@@ -161,8 +161,8 @@ impl Changes {
         .await
     }
 
-    /// Prepares for a recovery, in which a cell loses its latest entries. As a restore does, cancels the open changes
-    /// that call a method or set an AWS job, and pauses the other open changes.
+    /// Prepares for a recovery, in which a cell loses its latest log entries. Cancels the open changes that call a
+    /// method or set an AWS job, and pauses the other open changes, as a restore would.
     pub(crate) async fn pause_all_for_recovery(&self) -> Result<(), Refusal> {
         let lead = self.cell.lead()?;
         for (id, _) in self.change_rows()?.into_iter().filter(|(_, row)| !row.is_over()) {
@@ -239,7 +239,7 @@ impl Changes {
     /// overwritten since.
     ///
     /// # Errors
-    /// [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::start`].
+    /// `ChangeError::NotFound`, [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::start`].
     pub async fn revert(&self, id: &ChangeId, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.cell.require(ClusterFeature::CHANGES).await?;
         // Fails if the change does not exist.

@@ -69,8 +69,8 @@ impl Changes {
         Ok(counts)
     }
 
-    /// Returns the total twin counts for each of the newest of these changes. Counts that are not available within
-    /// [`LISTED_COUNTS_WAIT`] are omitted.
+    /// Returns the total twin counts of the first `LISTED_COUNTS_MAX` of `changes` that have begun. Counts that are not
+    /// available within [`LISTED_COUNTS_WAIT`] are omitted.
     pub async fn recent_counts(&self, changes: &[ChangeView]) -> BTreeMap<ChangeId, ChangeTwinCounts> {
         let begun = changes.iter().filter(|change| change.begun_at.is_some()).take(LISTED_COUNTS_MAX);
         let wanted: Vec<_> = begun.map(|change| (change.id.clone(), change.state.is_over())).collect();
@@ -95,8 +95,8 @@ impl Changes {
     }
 
     /// Counts the twins that had no previous content, so that reverting the change has nothing to restore for them.
-    /// Returns `None` if the change's `desired` names no content, or if counting takes longer than
-    /// [`LISTED_COUNTS_WAIT`], which bounds the delay of a revert.
+    /// Returns `None` if the change does not exist or its `desired` names no content, or if counting fails or takes
+    /// longer than [`LISTED_COUNTS_WAIT`], which bounds the delay of a revert.
     pub async fn count_without_previous(&self, id: &ChangeId) -> Option<u64> {
         let row = self.change_row(id).ok()?.filter(|row| !row.plan.contents().is_empty())?;
         let counts = timeout(LISTED_COUNTS_WAIT, self.count_change(id, &row, None)).await.ok()?.ok()?;

@@ -227,8 +227,8 @@ fn may_hold(question: &ParsedQuery, job: &ChangeView) -> bool {
     };
     match question.truth(&DeviceJobRecord { job, device: None, is_azure_form: false }) {
         Ok(Some(true)) => true,
-        // Without a device, `IS_DEFINED` of a device field is always false, so a condition on such a field may still
-        // hold.
+        // This evaluation had no device, so even `IS_DEFINED` of a device field was false. A condition that reads a
+        // device field may therefore still hold for an actual device.
         _ => question.fields().iter().any(is_of_device),
     }
 }

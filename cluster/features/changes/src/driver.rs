@@ -213,8 +213,8 @@ impl ChangeDriver {
         Ok(waves().any(|wave| wave == row.wave) && waves().any(|wave| wave > row.wave))
     }
 
-    /// Counts a wave that has been rolled out, and applies the rule. `has_waited` is set once the wave's settle or soak
-    /// time is over.
+    /// Counts the twins of a wave that has been rolled out, and applies the rollout rule. `has_waited` is set once the
+    /// wave's settle or soak time is over.
     async fn judge_settling(
         &self,
         id: &ChangeId,

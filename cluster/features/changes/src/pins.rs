@@ -71,7 +71,8 @@ impl Changes {
         Ok(())
     }
 
-    /// The contents that a change has replaced in a site's twins, and that a revert would need. Does blocking I/O.
+    /// The contents that a change has replaced in a site's twins, and that a revert would need; at most
+    /// `PREFETCH_CONTENTS_MAX` of them. Does blocking I/O.
     pub(crate) fn replaced_contents(&self, number: u64, site: &SiteId) -> Result<BTreeSet<ContentId>, Refusal> {
         let mut replaced = BTreeSet::new();
         self.each_change_row(&cluster_family::change_twins_of(number, site), |about, value| {

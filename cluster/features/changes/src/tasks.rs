@@ -65,7 +65,8 @@ twin_core::requests! {
         /// Dry-run the actions for these twins of a list file.
         PreviewListed(Vec<(TwinId, FleetChangeAction)>)
             -> (Vec<TwinLocation>, ChangePreview) { PreviewedListed { locations, preview } => (locations, *preview) },
-        /// Read the values of `tags` for one page of twins, skipping twins that lack any of these tags.
+        /// Read the values of `tags` for one page of twins, skipping twins that lack any of these tags, or whose values
+        /// are too long for a key.
         ReadKeys { tags: Vec<Path>, after: Option<String> }
             -> (Vec<TaggedTwin>, Option<String>) { Keys { twins, next } => (twins, next) },
         /// Locate these twins, and summarise the values that they have in `fields`.
@@ -109,7 +110,7 @@ pub enum ChangeTaskDone {
     Previewed { preview: Box<ChangePreview>, next: Option<String> },
     /// Twins with their tags, and the cursor of the next page.
     Keys { twins: Vec<TaggedTwin>, next: Option<String> },
-    /// The location of each twin, and the summary of each property.
+    /// The location of each twin, and for each requested field a summary of the twins' values.
     Inspected { locations: Vec<TwinLocation>, held: Vec<HeldValues> },
     /// The location of each twin, and the preview for the twins that were found.
     PreviewedListed { locations: Vec<TwinLocation>, preview: Box<ChangePreview> },
@@ -120,7 +121,7 @@ pub enum ChangeTaskDone {
 }
 
 impl Changes {
-    /// The cell that has a site's rows. For a deleted site that is the first cell, where sites are deleted.
+    /// The cell that has a site's rows. For a deleted site, returns the first cell, since sites are deleted there.
     pub(crate) fn cell_with_rows_of(&self, site: &SiteId) -> Result<CellId, Refusal> {
         Ok(self.cell.cell_of_site(site)?.unwrap_or(FIRST_CELL))
     }

@@ -124,7 +124,7 @@ pub struct ChangeCounts {
     /// The counts of each site.
     pub sites: Vec<(SiteId, SiteChangeShare, ChangeTwinCounts)>,
     /// The first late twins, ordered by site and id. A twin is late if its device has not answered, it counts as
-    /// rejected, or its method call failed.
+    /// rejected, or its method call failed or has an unknown outcome.
     pub late: Vec<LateTwin>,
 }
 
@@ -146,7 +146,7 @@ pub struct LateTwin {
 /// Why an operation on a change failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ChangeError {
-    /// The rows cannot be read or written, or the plan is invalid.
+    /// The request was refused, for example because the plan is invalid, or the cell is busy or unavailable.
     #[error(transparent)]
     Refusal(#[from] Refusal),
     /// There is no such change.
@@ -155,7 +155,7 @@ pub enum ChangeError {
     /// A change with this id exists, and has a different plan.
     #[error("change {0} already exists with a different definition: choose another id")]
     Exists(ChangeId),
-    /// The change has begun, and no longer accepts a list.
+    /// The change does not accept a list: it has already begun or ended, or it does not select its twins by a list.
     #[error(
         "change {0} does not accept a list: it has already started, or selects its twins by a condition; choose another name"
     )]

@@ -43,7 +43,7 @@ fn pass_order(row: &ChangeRow) -> PassOrder {
 }
 
 impl ChangeDriver {
-    /// Changes all twins of the present wave that are not changed yet.
+    /// Applies the change to all twins of the current wave that are still waiting.
     #[boxed_future]
     pub(crate) async fn change_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
         let clock = self.changes.cell.clock();
@@ -107,7 +107,8 @@ impl ChangeDriver {
         Ok(ChangeDriverStep::Next)
     }
 
-    /// Groups the sites of the current wave into one queue per cell.
+    /// Groups the sites of the current wave into one queue per cell. After a restore, also includes the sites of
+    /// earlier waves.
     async fn site_queues(&self, row: &ChangeRow) -> Result<Vec<SiteQueue>, Refusal> {
         let number = row.number;
         let present = row.wave;

@@ -93,7 +93,8 @@ impl Arbiter {
         sources
     }
 
-    /// Forgets the gateways that have been silent for `GONE_AFTER`, and ends the turn of a silent gateway.
+    /// Forgets the gateways that have been silent for `GONE_AFTER`, and ends the current turn if its gateway has been
+    /// silent for `SILENT_AFTER`.
     pub(crate) fn forget_silent(&mut self, now: Duration) {
         self.gateways.retain(|_, known| now.saturating_sub(known.heard_at) < GONE_AFTER);
         let gateways = &self.gateways;
@@ -105,7 +106,7 @@ impl Arbiter {
         self.gateways.iter().map(|(name, known)| (name, &known.report))
     }
 
-    /// The other gateways that serve contents.
+    /// The names and addresses of the site's other gateways that serve contents to their neighbours.
     pub(crate) fn neighbours_of(&self, name: &GatewayName) -> Vec<(GatewayName, SocketAddr)> {
         let others = self.reports().filter(|(other, _)| *other != name);
         others.filter_map(|(other, report)| Some((other.clone(), report.address?))).collect()

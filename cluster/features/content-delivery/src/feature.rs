@@ -1,4 +1,4 @@
-//! The handle, its state in memory, and the requests of gateways.
+//! The `ContentDelivery` handle, its in-memory state, and the handling of gateways' requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -10,7 +10,8 @@ pub const PREFETCH_CHANGES_MAX: usize = 16;
 /// Time after which a prefetch expires unless it is renewed, so that a cell which missed a change's end does not pin
 /// its contents for ever.
 pub const PREFETCH_LEASE: Duration = Duration::from_secs(3600);
-/// How long gateways get to reconnect to a new leader before the number of connected gateways is trusted.
+/// How long gateways get to reconnect after a change of leader or a site move, before the number of connected gateways
+/// is trusted.
 pub const SETTLE_AFTER: Duration = Duration::from_secs(10);
 
 /// A gateway that has not polled for this long is no longer used as a source, and loses its turn on the site's line. A

@@ -136,7 +136,8 @@ fn named_by_site(cell: &FeatureContext, site: &SiteId) -> Result<HashSet<Content
     }
 }
 
-/// The contents that these twins name in `desired`. Twins of other sites are ignored. Does blocking I/O.
+/// Returns the contents named in the `desired` of the twins in `keys`. Twins of other sites are ignored. Does blocking
+/// I/O.
 fn named_by(cell: &FeatureContext, site: &SiteId, keys: &[Bytes]) -> Result<HashSet<ContentId>, Refusal> {
     let twins = cell.reader().join_keys(&[Family::TwinHead, Family::TwinDesired], keys);
     let mut named = HashSet::new();

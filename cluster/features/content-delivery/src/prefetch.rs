@@ -19,7 +19,8 @@ pub struct PrefetchProgress {
     pub gateways: u32,
     /// The number of these gateways that have all contents.
     pub complete: u32,
-    /// `false` while gateways may still be reconnecting, because the cell's leader is new or the site has just arrived.
+    /// `false` while gateways may still be reconnecting, because the cell's leader is new or the site has just moved to
+    /// this cell.
     pub is_settled: bool,
 }
 
@@ -42,8 +43,8 @@ impl Settling {
         Self { since, epoch: None }
     }
 
-    /// Whether the gateways have had time to connect. A new epoch restarts the timer, since the site may have left and
-    /// returned.
+    /// Returns true if the gateways have had time to connect. A new site epoch restarts the timer, since the site may
+    /// have moved to another cell and back.
     fn is_settled(&mut self, epoch: Option<u64>, now: Duration) -> bool {
         if std::mem::replace(&mut self.epoch, epoch).is_some_and(|known| Some(known) != epoch) {
             self.since = now;

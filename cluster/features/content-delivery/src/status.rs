@@ -1,4 +1,4 @@
-//! A site's transfers, for operators.
+//! Reports the progress of a site's content downloads to operators.
 
 use twin_content::{ContentInfo, Contents};
 use twin_core::ids::{GatewayName, SiteId};

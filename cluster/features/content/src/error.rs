@@ -16,7 +16,8 @@ pub enum ContentError {
     /// The registry has no such content. It may be uploaded later.
     #[error("there is no content {0}; upload it with `twinctl content put`")]
     NotFound(ContentId),
-    /// A refusal of the cluster, such as [`Refusal::Unavailable`] if no reachable node has an intact copy.
+    /// The cluster refused the operation, for example with [`Refusal::Unavailable`] if no reachable node has an intact
+    /// copy.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The uploaded bytes have this hash, which differs from the announced hash.

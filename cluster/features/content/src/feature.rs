@@ -112,7 +112,7 @@ impl Feature for Contents {
 }
 
 impl Contents {
-    /// Runs blocking work off the runtime's threads.
+    /// Runs `work` on the blocking thread pool of the node's runtime.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(Self) -> Result<T, ContentError> + Send + 'static,

@@ -1,4 +1,4 @@
-//! The limits and timeouts of contents, with their reasons.
+//! Limits and timeouts for storing and replicating contents, with their reasons.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ pub const UPLOADS_MAX: usize = 16;
 pub const FETCHES_MAX: usize = 4;
 /// Number of chunks that a fetch requests ahead. Allows 20 MB/s between nodes that are 100 ms apart.
 pub const FETCH_WINDOW_CHUNKS: usize = 8;
-/// Longest wait for a fetch within one request between nodes, well below the timeout of such requests.
+/// How long a node waits for its fetch of an uploaded file before it answers the leader with `Pending`. Well below the
+/// timeout of requests between nodes.
 pub const FETCH_WAIT: Duration = Duration::from_secs(4);
 /// Base timeout for a majority to fetch an uploaded file; a term that grows with the file's size is added to it. Allows
 /// for the fetch to queue behind other fetches.
@@ -36,8 +37,8 @@ pub const REPAIR_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum time between comparisons of a node's files with the rows. A comparison also finds files that were deleted
 /// from the disk.
 pub const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
-/// Time for which a file without a row is kept. Longer than the largest upload's wait for other nodes, and short enough
-/// to elapse on a node that restarts daily.
+/// How long a file without a registry row is kept. Longer than the replication timeout of the largest upload, and short
+/// enough to elapse on a node that restarts daily.
 pub const ORPHAN_LIFE: Duration = Duration::from_secs(6 * 3600);
 /// Interval between scans for references to contents. Each scan reads all twins.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -52,7 +53,8 @@ pub const WANTED_FOR: Duration = Duration::from_secs(36 * 3600);
 pub const HIDDEN_AFTER_SCANS: u32 = 7;
 /// A content is deleted after this many consecutive scans have found it unused.
 pub const DELETED_AFTER_SCANS: u32 = HIDDEN_AFTER_SCANS + 2;
-/// Maximum bytes of rows that one request searches for content names. All names in that many bytes fit into one frame.
+/// Maximum bytes of rows that one request searches for content names. Small enough that all names found fit into one
+/// response frame.
 pub const SCAN_PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum number of content rows in one page, and so in one log entry. Each row takes up to 1.5 KiB.
 pub const PAGE_ROWS: usize = 128;

@@ -9,7 +9,8 @@ use crate::error::ContentError;
 use crate::feature::Contents;
 use crate::limits::CONTENTS_MAX;
 
-/// The reservations of one content on this node. A retry shares them with the attempt that it replaces.
+/// The reservations for one content on this node. A retried upload shares its reserved quota with the attempt that it
+/// replaces.
 #[derive(Default)]
 pub(crate) struct Reserved {
     holders: usize,

@@ -22,7 +22,7 @@ use crate::format::{FileCodec, corrupt, sha256};
 use crate::requests::content_request;
 use crate::rows::ContentInfo;
 
-/// Verified bytes, at most a chunk at a time. A reader must stop at the first error.
+/// A stream of verified bytes, at most one chunk per item. The consumer must stop at the first error.
 pub type ContentStream = BoxStream<'static, Result<Bytes, ContentError>>;
 
 /// An open content. Cheap to clone.

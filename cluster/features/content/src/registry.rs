@@ -1,4 +1,4 @@
-//! Changes of the registry's rows, which the first cell's leader commits.
+//! Changes to the registry's content rows: uploads, signatures and deletions. The first cell's leader commits them.
 
 use std::collections::BTreeSet;
 
@@ -83,8 +83,8 @@ impl Contents {
         Ok(ContentResponse::Committed { info: Box::new(info), is_new })
     }
 
-    /// Asks all nodes to fetch a file. Returns `true` once a majority of the voters has synced it, and `false` if no
-    /// majority has the file yet, but the running fetches can still reach a majority.
+    /// Asks all nodes to fetch a file. Returns `true` once a majority of the voters has synced it, and `false` if the
+    /// caller must retry because the fetches that are needed for a majority are still running.
     async fn replicate(&self, info: &ContentInfo, source: ReplicaId) -> Result<bool, ContentError> {
         let mut responses = FuturesUnordered::new();
         let mut possible = BTreeSet::new();

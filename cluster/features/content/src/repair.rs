@@ -22,7 +22,7 @@ use crate::requests::ContentResponse;
 use crate::rows::ContentInfo;
 use crate::writer::{FileWriter, sync_folder};
 
-/// The outcome of a running fetch.
+/// A shared future that resolves to the outcome of a running fetch.
 pub(crate) type SharedFetch = Shared<BoxFuture<'static, Result<(), ContentError>>>;
 
 impl Contents {

@@ -27,7 +27,7 @@ twin_core::requests! {
         Store { info: Box<ContentInfo>, source: ReplicaId } -> bool { Done => true, Pending => false },
         /// Asks which of these files the node has.
         Has(Vec<ContentId>) -> Vec<ContentId> { Ids(ids) => ids },
-        /// Lists the contents after this id that were recently used on the node.
+        /// Lists one page of the contents that were recently used on the node, starting after this id.
         Wanted(Option<ContentId>) -> Vec<ContentId> { Ids(ids) => ids },
         /// Searches the rows with this prefix for content names, starting after this key. Sent to a cell's leader.
         Names { family: Family, prefix: Bytes, after: Option<Bytes> }

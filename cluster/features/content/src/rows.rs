@@ -31,7 +31,7 @@ pub struct ContentInfo {
     pub signature: Option<Bytes>,
     /// Nodes serve the content without a token.
     pub is_public: bool,
-    /// The content was uploaded with `keep`.
+    /// The content was uploaded with `keep`, so it is exempt from garbage collection.
     pub is_kept: bool,
     /// The time of the first upload.
     pub uploaded_at: WallTime,

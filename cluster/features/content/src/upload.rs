@@ -1,6 +1,6 @@
-//! An upload, on the node that receives it.
+//! Handles an upload on the node that receives it.
 //!
-//! Forwarding an upload to the leader would send it over the same links twice.
+//! The upload is not forwarded to the leader, since that would send it over the same links twice.
 
 use std::time::Duration;
 

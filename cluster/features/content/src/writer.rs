@@ -40,7 +40,8 @@ impl FileWriter {
         let path = folder.join(format!("{}.{PARTIAL_EXTENSION}", ContentId::new(sha256(&header))));
         let creating = lock_folder(&folder)?;
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        // The lock marks the file as in use. On a file system without locks, no partial file counts as abandoned.
+        // The lock marks the file as in use. A failure is ignored: on a file system without locks, the cleanup cannot
+        // lock the file either, so it does not delete it.
         let _ = file.lock();
         drop(creating);
         let mut writer =

@@ -147,9 +147,9 @@ impl Health {
         }
     }
 
-    /// Returns the latest audit. Runs a new audit first if the latest audit was so fast that its period is at most
-    /// `AUDIT_INTERVAL`, its period is over, the leadership or the definitions have changed, or it lacks a `needed`
-    /// site.
+    /// Returns a recent audit. Reuses the latest audit only if its period is longer than `AUDIT_INTERVAL` and has not
+    /// ended, the leadership and the definitions are unchanged, and it covers every `needed` site. Otherwise runs a new
+    /// audit.
     pub(crate) async fn recent_audit(&self, needed: &Sites) -> Result<Arc<CellAudit>, Refusal> {
         let mut latest = self.state.audit.lock().await;
         let epoch = self.cell.lead()?.epoch;

@@ -6,8 +6,8 @@ use twin_core::site::SiteProfile;
 
 use crate::verdict::{Problem, ProblemKind};
 
-/// Adds the calendar states to `problems`. A state is listed first only if the site needs no attention: it has no other
-/// problem, or all its alarms are silenced.
+/// Adds the site's calendar states to `problems`. They are appended, except that a closure which silences all alarms is
+/// inserted first, since the site then needs no attention.
 pub(crate) fn add_states(problems: &mut Vec<Problem>, profile: &SiteProfile, now: WallTime) {
     if profile.calendar.settings.contains_key("archived") {
         let remedy = "Its report stays until the readings expire.";

@@ -44,7 +44,7 @@ impl CellCounts {
     }
 }
 
-/// The extent of one kind of problem in a cell.
+/// Totals for one kind of problem over a cell's sites.
 #[derive(Clone, Debug, Default)]
 pub struct ProblemTotal {
     /// The number of sites with the problem.

@@ -43,7 +43,7 @@ pub(crate) struct Auditor {
     /// If set, devices count as reachable while their gateways exist, so that an outage cannot hide the effects of an
     /// edit.
     pub(crate) ignores_outages: bool,
-    /// The factor by which a simulation shortens the ages of values.
+    /// The factor by which a simulation shortens `maxAge`; 1 outside simulations.
     pub(crate) speedup: u64,
 }
 

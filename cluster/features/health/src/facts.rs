@@ -137,7 +137,8 @@ impl Health {
     }
 }
 
-/// Derives the open alarms from the twins' latest alarms, as a fallback when the full list cannot be read.
+/// Derives a site's open alarms from its twin counts, as a fallback when the alarm list cannot be read. The newest
+/// alarm stands in for the most severe. Returns `None` if no alarm was counted.
 fn counted_alarms(site: &SiteId, counts: &SiteCounts) -> Option<OpenAlarms> {
     let SiteAlarm { twin, name, severity, at } = counts.latest_alarm.clone()?;
     let alarm = Alarm::new(0, AlarmSource::Device, name, severity, at);

@@ -1,7 +1,7 @@
 //! Requests the URL of each heartbeat sink once a minute, since an alarm cannot report that alarm delivery is broken.
 //!
-//! **Invariant:** a heartbeat is sent only if every cell confirms that it has a leader, its audit is on time, and no
-//! escalation step has stayed undelivered for too long.
+//! **Invariant:** a heartbeat is sent only if every cell confirms that it has a leader, its audit is on time, every
+//! unacknowledged lapse alarm is routed to a person, and no escalation step has stayed undelivered for too long.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use twin_sinks::{Delivery, SendError, SinkClient};
 
 use crate::limits::{HEARTBEAT_INTERVAL, HEARTBEAT_POLL, HEARTBEAT_RETRY, HEARTBEAT_START, UNDELIVERED_MS_MAX};
 
-/// Runs on the first cell's leader, until the leadership ends.
+/// Sends the heartbeats. Runs on the first cell's leader, until the leadership ends.
 pub(crate) async fn run(cell: &FeatureContext) {
     let automation = cell.feature::<Automation>();
     let settings = cell.settings::<AutomationSettings>();

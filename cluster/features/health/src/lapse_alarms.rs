@@ -71,8 +71,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Updates the timers and alarms of the audited sites. Returns an alarm that has no route, if there is one. A
-    /// failure in one site does not block the others.
+    /// Updates the timers and alarms of the audited sites. Returns a description of a lapse alarm that has no route, if
+    /// there is one. A failure in one site does not block the others.
     async fn follow_sites(&self, audit: &CellAudit) -> Result<Option<String>, Refusal> {
         let cell = self.health.cell.clone();
         let stored: BTreeSet<_> = run_blocking(move || sites_with(cell.reader(), &ROW)).await?.into_iter().collect();

@@ -61,7 +61,7 @@ pub(crate) struct LapseFacts<'a> {
 #[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "effects on the alarm, the clock and the heartbeat")]
 pub(crate) struct Decision {
-    /// The alarm that should be open.
+    /// The alarm that should be open; `None` if the alarm is not due for any twin.
     pub(crate) alarm: Option<Alarm>,
     /// Whether people are notified again.
     pub(crate) renews: bool,

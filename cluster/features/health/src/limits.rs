@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// Interval at which gateways and boxes are checked for alarms. A pass reads a few rows for each gateway.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum pause after a pass, as a multiple of the pass's duration. Bounds the CPU share in a large cell.
+/// The pause after a check of gateways and boxes, as a multiple of the check's duration. Bounds the CPU share in a
+/// large cell. The pause is clamped to between one and six times `WATCH_INTERVAL`.
 pub(crate) const WATCH_PAUSE_TIMES: u32 = 50;
 /// Number of sites read per page.
 pub(crate) const SITES_PAGE: usize = 100;
@@ -49,8 +50,8 @@ pub(crate) const DIRECT_GRACE: Duration = Duration::from_secs(300);
 /// Minimum pause between two checks of directly connected devices. Well below the five-minute delay of their alarms.
 pub(crate) const DIRECT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Minimum pause between checks of directly connected devices, as a multiple of a check's duration. Limits checks to 2
-/// % of a core.
+/// Minimum pause between checks of directly connected devices, as a multiple of a check's duration. Limits checks to 2%
+/// of a core.
 pub(crate) const DIRECT_PAUSE_TIMES: u32 = 50;
 
 /// Number of twins per page of an audit or of a site's coverage. A page takes a few milliseconds.

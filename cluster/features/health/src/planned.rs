@@ -16,9 +16,9 @@ use twin_core::value::Value;
 pub struct PlannedTwins {
     /// A merge patch of each twin's tags; null if the twin would be deleted.
     pub(crate) tags: BTreeMap<TwinId, Value>,
-    /// Only ids after this one are audited.
+    /// If set, only twins whose ids sort after this id are audited.
     pub(crate) after: Option<TwinId>,
-    /// The last id that is audited.
+    /// If set, only twins whose ids sort up to and including this id are audited.
     pub(crate) through: Option<TwinId>,
 }
 

@@ -38,7 +38,7 @@ pub struct CoverageDraft {
     pub removed_gateways: Vec<GatewayId>,
     /// Whether the draft's only change is to enable coverage, which makes the existing lapses open their alarms.
     pub enables_coverage: bool,
-    /// The changes of twins that come with the draft.
+    /// The tag changes and twin deletions that accompany the draft.
     pub twins: PlannedTwins,
 }
 
@@ -263,8 +263,8 @@ fn scan_pages(
     }
 }
 
-/// Returns true if both pairs wait for a device to report the same values. Such a lapse is not new, even if the rule or
-/// limit differs.
+/// Returns true if both pairs are waiting for the device's first report of the same values. Such a lapse is not new,
+/// even if the rule or limit differs.
 fn stays_pending(old: &CoveragePair, new: &CoveragePair) -> bool {
     old.values == new.values && [old, new].iter().all(|pair| pair.cause() == Some(LapseCause::Pending))
 }

@@ -35,7 +35,7 @@ pub enum ProblemKind {
     Late,
     /// Some of the gateways are offline, or all MQTT devices are.
     PartlyOffline,
-    /// Gateways serve devices that are not registered.
+    /// Gateways serve devices that are not registered, or new devices cannot be admitted while another cell is down.
     RefusedDevices,
     /// Devices now report under a different id, and their old twins remain.
     RenamedDevices,
@@ -45,7 +45,7 @@ pub enum ProblemKind {
     UplinkNotShared,
     /// The site has not opened yet.
     Planned,
-    /// The site is closed for some days.
+    /// The site is temporarily closed, according to its calendar.
     Closed,
     /// The site is archived.
     Archived,

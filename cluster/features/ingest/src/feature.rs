@@ -1,4 +1,4 @@
-//! The handle to the feature, and the work of a cell's leader.
+//! The `Ingest` handle, and the handling of its requests on a cell's leader.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The bounds of the feature, with their reasons.
+//! Limits and intervals of HTTP ingestion, with their reasons.
 
 use std::time::Duration;
 

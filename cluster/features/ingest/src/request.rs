@@ -62,7 +62,7 @@ pub enum IngestError {
     Undecided(Refusal),
 }
 
-/// The messages without an outcome, by twin and oldest first.
+/// The messages that have no outcome yet, grouped by twin. Each twin's messages are ordered oldest first.
 type Pending = BTreeMap<TwinId, Vec<String>>;
 
 impl Ingest {

@@ -1,5 +1,5 @@
-//! Raises an alarm for device ids that have no twin, but keep posting values for a property that has a limit. The cause
-//! may be a mistyped id of a probe.
+//! Raises an alarm for device ids that have no twin, but keep posting values for a property that has a limit. A
+//! possible cause is that a probe's id was mistyped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,8 @@ use twin_core::refusal::Refusal;
 use crate::feature::Ingest;
 use crate::limits::{UNKNOWN_CHECK_INTERVAL, UNKNOWN_FOR, UNKNOWN_IDS_MAX, UNKNOWN_RENEW_AFTER};
 
-/// The times of the first and the latest message of each id. They are lost in a failover.
+/// The monotonic times of the first and the latest message from each unknown device id. Kept in memory, so lost in a
+/// failover.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownDevices(BTreeMap<TwinId, (Duration, Duration)>);
 
@@ -57,7 +58,7 @@ impl Raised {
     }
 }
 
-/// Builds the alarm for `ids`. The devices belong to no site, so the alarm notifies all fallbacks.
+/// Builds the alarm for `ids`. The devices belong to no site, so the alarm notifies the fallback of every policy.
 fn alarm(ids: &[TwinId], definitions: &Definitions, now: WallTime) -> Alarm {
     let members = [
         ("unwatched".into(), i64::try_from(ids.len()).unwrap_or(i64::MAX).into()),

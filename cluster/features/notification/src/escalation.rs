@@ -28,7 +28,8 @@ record! {
         ladders: Vec<Ladder>,
         /// When the steps were paused; `None` while they run.
         stopped_at: Option<SiteTime>,
-        /// When the acknowledgement was observed; `None` if there is none or it has expired.
+        /// When the escalation observed the alarm's acknowledgement; `None` if the alarm is unacknowledged or the
+        /// acknowledgement has expired.
         acknowledged_at: Option<SiteTime>,
         pub(crate) ended_at: Option<SiteTime>,
         pub(crate) recipients: Vec<Recipient>,
@@ -49,7 +50,8 @@ record! {
         revision: u64,
         /// The time from which the steps' delays are measured. It moves later by the duration of each pause.
         since: SiteTime,
-        /// Every step that is due at most this many milliseconds after `since` has fired.
+        /// Every step that is due at most this many milliseconds after `since` has fired. `None` if no step has fired
+        /// yet.
         fired_ms: Option<u64>,
         /// The fired steps whose messages have not been accepted by the step's own target.
         waits: Vec<Wait> = Vec::new(),

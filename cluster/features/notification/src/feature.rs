@@ -1,4 +1,4 @@
-//! The handle to notification, its actors, and the editing of policies.
+//! The `Notification` handle, its background jobs, and the editing of policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -42,7 +42,7 @@ fn mail_sink(notification: &Notification) -> Option<Sink> {
     notification.automation.definitions_in_use().ok()?.0.mail_sink().cloned()
 }
 
-/// Sends e-mails with one revision of the sink.
+/// Sends e-mails using one revision of the mail sink's definition.
 #[derive(Clone, Copy)]
 struct Mailer<'a> {
     notification: &'a Notification,

@@ -1,4 +1,5 @@
-//! The text of an e-mail. The format is plain text, and every string from a device or a store is kept on one line.
+//! Composes the text of alarm e-mails and of one-line summaries for sinks. The format is plain text, and every string
+//! that comes from a device or a site is reduced to one line.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use crate::limits::{MAIL_LISTED_MAX, TITLE_CHARS_MAX};
 use crate::response::AlarmReference;
 use crate::wording::Wording;
 
-/// The state of one alarm.
+/// The state of one alarm, with the data needed to describe it in a message.
 #[derive(Clone)]
 pub(crate) struct AlarmUpdate {
     pub(crate) site: SiteId,

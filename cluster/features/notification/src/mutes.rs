@@ -50,8 +50,8 @@ record! {
 }
 
 impl Mute {
-    /// Returns true if the mute is in force at `now`. Also checks the start time, so that a clock that is far behind
-    /// cannot prolong the mute.
+    /// Returns true if the mute is in force at `now`. Also requires that `now` is at most a minute before the start
+    /// time, so that a clock that is far behind cannot prolong the mute.
     pub fn is_active(&self, now: WallTime) -> bool {
         (self.from.minus_ms(60_000)..self.until).contains(&now)
     }
@@ -61,7 +61,8 @@ impl Mute {
         Self { incarnation: self.incarnation.map(|incarnation| raise.incarnation(incarnation)), ..self }
     }
 
-    /// Binds an active mute to its twin, or ends the mute if the twin was deleted or moved. Does blocking I/O.
+    /// Records the twin's incarnation in an active mute, or ends the mute if the twin was deleted, recreated or moved.
+    /// Does blocking I/O.
     fn follow_twin(self, cell: &FeatureContext, site: &SiteId, now: WallTime) -> Result<Self, Refusal> {
         if self.twin.is_none() || !self.is_active(now) {
             return Ok(self);
@@ -197,8 +198,8 @@ pub(crate) fn is_outage_muted(
 }
 
 impl Notification {
-    /// Returns the mutes in force in a site that is neither being moved nor deleted. Ends the mutes whose twins are
-    /// gone, and persists that change.
+    /// Returns the mutes in force in a site, including those implied by its calendar. The site must not be moving or
+    /// being deleted. Ends the mutes whose twins are gone, and persists that change.
     pub async fn active_mutes(&self, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
         let cell = self.cell.clone();
         let own_site = site.clone();

@@ -80,7 +80,8 @@ impl Step {
         Self { to, after_ms, every_ms: 0, repeats: 0, during: None, is_skipped: false }
     }
 
-    /// Returns the step's first firing time after `after_ms`. Pass `None` at the beginning of the escalation.
+    /// Returns the step's next firing time later than `after_ms`, in milliseconds since the escalation began. Pass
+    /// `None` to get the first firing. Returns `None` if no firing remains or the step is skipped.
     pub(crate) fn next_ms(&self, after_ms: Option<u64>) -> Option<u64> {
         let mut firings = (0..=self.repeats).map(|repeat| self.after_ms + repeat * self.every_ms);
         firings.find(|at_ms| Some(*at_ms) > after_ms && !self.is_skipped)
@@ -197,7 +198,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// The delay of the first steps.
+    /// The shortest delay of any step, in milliseconds. The steps with this delay are the policy's first steps.
     pub(crate) fn first_ms(&self) -> u64 {
         self.steps.iter().map(|step| step.after_ms).min().unwrap_or(0)
     }
@@ -278,8 +279,8 @@ impl Policy {
         targets.find_map(|(pointer, target)| Some(TargetFault { pointer, why: target.fault(definitions, &has_role)? }))
     }
 
-    /// Returns warnings that name the sites in which a step reaches nobody. Skips the default site, which every cluster
-    /// has but few use.
+    /// Returns warnings about an unusable target, a `where` that matches no site, and the sites in which a step or the
+    /// fallback reaches nobody. The last check skips the default site, which every cluster has but few use.
     pub(crate) fn warnings(&self, definitions: &Definitions, book: &AddressBook) -> Vec<String> {
         let directory = &book.directory;
         let steps = self.steps.iter().zip(1..).map(|(step, at)| (format!("step {at}"), &step.to));

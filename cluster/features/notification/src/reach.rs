@@ -21,7 +21,7 @@ pub struct AlarmReach {
 }
 
 impl AlarmReach {
-    /// Parses the policies.
+    /// Creates a snapshot, parsing the policies in `definitions`.
     pub fn new(definitions: Arc<Definitions>, sites: &SiteLookup, book: Arc<AddressBook>) -> Result<Self, Refusal> {
         let policies =
             definitions.policies.iter().map(|stored| Policy::of_stored(stored, sites)).collect::<Result<_, _>>()?;
@@ -95,7 +95,8 @@ impl AlarmReach {
         }
     }
 
-    /// Returns a warning for each step that reaches nobody in some sites, prefixed with its policy's name.
+    /// Returns the warnings of all policies, such as steps that reach nobody in some sites, each prefixed with its
+    /// policy's name.
     pub fn warnings(&self) -> Vec<String> {
         let mut all = Vec::new();
         for (policy, stored) in self.policies.iter().zip(&self.definitions.policies) {

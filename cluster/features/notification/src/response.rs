@@ -40,7 +40,8 @@ record! {
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct Link {
         secret: Secret,
-        /// Identifies the acknowledgement that the alarm had when the e-mail was written.
+        /// The time of the acknowledgement that the alarm had when the e-mail was written; `None` if it was
+        /// unacknowledged.
         acknowledged_at: Option<WallTime>,
         /// The mail server has accepted the e-mail.
         is_sent: bool,

@@ -348,7 +348,8 @@ impl SitePass {
         subject.row = row;
     }
 
-    /// Drops the oldest escalations of cleared alarms if the site has more than `ENDED_MAX`.
+    /// Drops escalations of cleared alarms if the site has more than `ENDED_MAX`. Those with no e-mail due are dropped
+    /// first, oldest first.
     async fn drop_oldest_ended(&self, subjects: &mut BTreeMap<Bytes, Subject>) -> Result<(), Refusal> {
         let site = &self.site;
         let is_owed = |row: &Escalation| row.recipients.iter().any(|recipient| recipient.is_due);

@@ -51,7 +51,7 @@ pub fn alarm_words(definitions: &Definitions, alarm: &Alarm, language: Language)
 pub(crate) struct Style {
     pub(crate) language: Language,
     pub(crate) zone: SiteZone,
-    /// The temperature scale: `C` or `F`.
+    /// The temperature scale: `C` or `F`. Any other value, such as an empty string, keeps the stored units.
     scale: String,
 }
 

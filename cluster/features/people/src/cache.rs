@@ -26,10 +26,10 @@ struct CachedDirectory {
     directory: Arc<PeopleDirectory>,
     /// The revision of the definitions, which an edit of a site's tags also raises.
     revision: u64,
-    /// The monotonic time at which the expansion ended.
+    /// The monotonic time at which the directory was built.
     built_at: Duration,
     sites: KeyWatch,
-    /// Whether a site has been created or deleted since the expansion.
+    /// Whether a site has been created or deleted, or its profile has changed, since the directory was built.
     is_outdated: bool,
 }
 

@@ -93,7 +93,7 @@ pub const SITES_LAG_MAX: Duration = Duration::from_secs(3);
 /// again.
 pub const WATCHED_KEYS_MAX: usize = 10_000;
 
-/// Maximum number of token conditions whose matching sites are cached.
+/// Maximum number of tokens' site conditions for which the matching sites are cached.
 pub const CACHED_GROUPS_MAX: usize = 4096;
 
 /// Maximum number of sites for which a person's address is indexed by site. The few people with more sites are searched

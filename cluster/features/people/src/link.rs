@@ -43,7 +43,8 @@ impl People {
     /// `back`. Must run on the first cell's leader.
     ///
     /// # Errors
-    /// `address` is not an e-mail address, links are disabled, or `source` has exceeded its rate limit.
+    /// `address` is not an e-mail address, the sign-in settings cannot be read, links are disabled, or link requests
+    /// are being rate-limited.
     pub fn request_link(&self, address: &str, back: &str, source: Option<IpAddr>) -> Result<(), Refusal> {
         let invalid = |message: &str| Refusal::Invalid { message: message.to_owned() };
         let address = mail_address(address.trim()).ok_or_else(|| invalid("enter an e-mail address"))?;
@@ -118,7 +119,8 @@ impl People {
     }
 
     /// Returns the expiry time of the first sign-in link that this leader issued, or `until` if the current link is the
-    /// first. Links issued by earlier leaders may never have been sent, so new links replace them.
+    /// first. A link that expires before this time came from an earlier leader and may never have been sent, so a new
+    /// link may replace it.
     fn first_link_until(&self, until: WallTime) -> Result<WallTime, Refusal> {
         let epoch = self.cell.lead()?.epoch;
         let mut first = self.state.first_link.lock();

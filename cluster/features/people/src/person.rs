@@ -83,8 +83,8 @@ impl Identity {
         })
     }
 
-    /// The name shown in histories and alarms: the address, or else the display name followed by the person's unique
-    /// id.
+    /// The name shown in histories and alarms: the e-mail address. If the address is missing or too long, the name is
+    /// the truncated display name or address, followed by the person's unique id.
     ///
     /// **Invariant:** the name contains an `@` or a parenthesis, and so cannot equal a token's name.
     pub(crate) fn name(&self) -> String {

@@ -28,7 +28,8 @@ use crate::settings::{Provider, SignIn};
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignInError {
-    /// The provider is not configured or cannot be reached, or this node cannot store the person.
+    /// The provider is not configured, unreachable or unusable, too many sign-ins are waiting for it, or this node
+    /// cannot store the person.
     #[error("{0}")]
     Unavailable(String),
     /// The provider rejected the sign-in, or its response failed validation or belongs to another browser's sign-in.
@@ -92,7 +93,8 @@ struct Tokens {
     access_token: String,
 }
 
-/// One sign-in: a random seed, its expiry, and the address to return to.
+/// A sign-in in progress. Its payload holds a random seed, the sign-in's expiry time, and the console address to return
+/// to.
 struct Flow {
     key: hmac::Key,
     payload: String,

@@ -23,7 +23,7 @@ const ADDRESS: &str = "email";
 pub(crate) struct Role {
     pub(crate) name: DefinitionName,
     pub(crate) scope: TokenScope,
-    /// The sites that `sites` selects.
+    /// The sites that the role's `sites` setting selects.
     group: SiteReach,
     /// The sites to which each claim value grants access, by claim and value.
     members: HashMap<String, HashMap<String, SiteReach>>,
@@ -132,8 +132,8 @@ impl Role {
     }
 }
 
-/// Converts numbers and booleans in a role's `claims` to strings, the form in which they are matched. Nodes of 0.2.0
-/// read only strings.
+/// Converts numbers and booleans in a role's `claims` to strings, the form in which they are matched. Nodes that run
+/// release 0.2.0 can read only strings.
 pub(crate) fn write_claims_as_text(body: &mut Value) {
     let Value::Object(members) = body else { return };
     let Some(Value::Object(claims)) = members.get_mut("claims") else { return };
@@ -209,7 +209,7 @@ fn is_pattern(parts: &[Part<'_>]) -> bool {
     parts.iter().any(|part| !matches!(part, Part::Text(_)))
 }
 
-/// Expands a member pattern for a site. Returns `None` if the site lacks a tag that the pattern uses.
+/// Expands a member pattern for a site. Returns `None` if a tag that the pattern uses is missing or empty in that site.
 fn expand(parts: &[Part<'_>], site: &SiteId, profile: &SiteProfile) -> Option<String> {
     let text = |part: &Part<'_>| match *part {
         Part::Text(text) => Some(text.to_owned()),

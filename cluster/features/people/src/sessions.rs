@@ -109,7 +109,7 @@ impl People {
                 sessions,
             });
             let mut all = directory.known.lock();
-            // Deleted people stay cached until the cache is cleared.
+            // Bound the cache, since entries of deleted people are never removed individually.
             if all.len() > PEOPLE_MAX {
                 all.clear();
             }

@@ -120,7 +120,8 @@ impl Columns {
         self.fields.iter().map(|(field, _)| field.clone()).collect()
     }
 
-    /// Fills the columns from all twins. Returns `None` if the columns are unusable.
+    /// Fills the columns from all twins. Returns `None` if the query is cancelled, a read fails, the watch is lost, or
+    /// the columns exceed their memory limit.
     fn fill(&mut self, cell: &FeatureContext, cancel: &CancellationToken) -> Option<()> {
         let mut after = None;
         while !cancel.is_cancelled() {

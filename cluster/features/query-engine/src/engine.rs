@@ -34,8 +34,8 @@ impl QueryEngine {
     /// scan.
     ///
     /// # Errors
-    /// [`QueryError::Answer`] if the answer is too large. A refusal for an invalid cursor or an unknown site, and
-    /// `busy` while other queries hold all scan permits.
+    /// [`QueryError::Answer`] if the answer is too large or a sum overflows. Otherwise a refusal, for example for an
+    /// invalid cursor, an unknown site or a failed read, or `busy` while other queries hold all scan permits.
     pub async fn query(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
         self.cell.confirm_committed().await?;
         self.run(request, false, answer).await

@@ -157,8 +157,8 @@ fn keys(
     Ok((keys, next))
 }
 
-/// Scans the listing keys of ids that start with `prefix`, across all sites. In each site, seeks to the first such id,
-/// reads the matches, and skips to the next site.
+/// Scans the site index for twin ids that start with `prefix`, across all sites. In each site, seeks to the first such
+/// id, reads the matches, and skips to the next site.
 fn keys_across_sites(
     cell: &FeatureContext,
     prefix: &str,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Size of rows, in bytes, at which a page of an answer ends. The rows' JSON is several times larger.
+/// A page of an answer ends once its rows reach this size, in bytes. The rows' JSON is several times larger.
 pub const ANSWER_PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum number of sites that one export page visits when it selects ids by prefix. Each site costs two reads.
 pub const EXPORT_PAGE_SITES_MAX: usize = 64;

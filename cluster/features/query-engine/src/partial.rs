@@ -103,7 +103,7 @@ pub struct MergedAnswer<'q> {
     /// The rows, keyed by twin id to remove duplicates: a site that moved during the query may have been scanned in two
     /// cells.
     rows: BTreeMap<TwinId, (Vec<OptionalValue>, String)>,
-    /// The lowest twin id after which some cell may have more rows.
+    /// The lowest position, as a twin id, at which any cell stopped scanning early. `None` if all cells have finished.
     looked_up_to: Option<String>,
 }
 
@@ -117,7 +117,7 @@ impl<'q> MergedAnswer<'q> {
     /// Adds a cell's part, as encoded by [`PartialAnswer::encode`].
     ///
     /// # Errors
-    /// [`QueryError::Answer`] if the answer would be incomplete, or the part belongs to another query.
+    /// The merged answer exceeds a limit or overflows a sum, or the part is malformed or belongs to another query.
     pub fn add(&mut self, part: &[u8]) -> Result<(), QueryError> {
         let part: EncodedPartialAnswer = rmp_serde::from_slice(part).map_err(|_| QueryResultError::Part)?;
         if let Some(groups) = &mut self.groups {

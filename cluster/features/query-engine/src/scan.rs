@@ -91,7 +91,7 @@ pub(crate) struct TwinScan<'a> {
 }
 
 enum ScanStrategy {
-    /// Scans the file for the ids with this prefix.
+    /// Scans the twin tables for the ids with this prefix.
     Ids(String),
     /// Receives the pages of an `Ids` scan from a read-ahead thread.
     Ahead(Receiver<Result<JoinedPage, ReadError>>),

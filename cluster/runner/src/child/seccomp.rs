@@ -26,7 +26,8 @@ const ARCHITECTURE: Option<u32> = if cfg!(target_arch = "x86_64") {
     None
 };
 
-/// The allowed system calls: those for the pipes, clocks, locks, memory, and exiting the process.
+/// The allowed system calls: those for the pipes, clocks, locks, memory, random numbers, signal handling, the process's
+/// own ids, yielding and exiting.
 const ALLOWED: &[c_long] = &[
     libc::SYS_read,
     libc::SYS_write,

@@ -6,8 +6,8 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub(crate) struct BehaviourAuditArgs {
-    /// Number of faults. Each group of three kills the site's leader, kills its behaviour runner and moves the site, in
-    /// random order
+    /// Number of faults. They are injected in groups of three, in random order: kill the site's leader, kill its
+    /// behaviour runner, and move the site
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) kills: u32,
     /// Random seed for the faults and the pauses between them; by default, a new seed is chosen and printed

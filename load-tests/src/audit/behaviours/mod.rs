@@ -1,5 +1,5 @@
-//! The subcommand `behaviour-audit`: behaviours and transactions in one site, while its leader and its runner are
-//! killed and the site moves.
+//! The subcommand `behaviour-audit`: checks the guarantees of behaviours and transactions in one site, while its leader
+//! and its runner are killed and the site moves.
 
 mod args;
 mod faults;

@@ -12,8 +12,8 @@ use crate::cluster::{NodeFault, name};
 use crate::output::say;
 use crate::planted_disk::DiskCondition;
 
-/// Timeout for a correct diagnosis. The doctor may run during an election, or before a node has been silent for long
-/// enough. A debug build on a busy machine needs the longer time.
+/// Timeout for a correct diagnosis. The doctor may run during an election, or before a failed node has been silent for
+/// long enough to be detected. A debug build on a busy machine needs the longer timeout.
 const PATIENCE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 180 } else { 30 });
 /// Maximum number of wrong diagnoses that are described. Further ones are only counted.
 const FINDINGS_MAX: usize = 10;

@@ -21,12 +21,13 @@ use crate::rest::NodeRestClient;
 pub(super) const NUMBER_SITE: &str = "number";
 /// Maximum pause between two moves of a site, in milliseconds.
 const REST_MS_MAX: u64 = 1000;
-/// Maximum pause between two moves of the store, in milliseconds, when its gateways cannot reach the address that they
-/// are redirected to. They then try the nodes in turn, and would rarely find a store that moves more often.
+/// Maximum pause between two operator-requested moves of the store, in milliseconds. In such runs, gateways cannot
+/// reach the address that they are redirected to, so they try the nodes in turn, and would rarely find a store that
+/// moved more often.
 const STORE_REST_MS_MAX: u64 = 6000;
 /// Interval between two polls of a site's placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Time after which an incomplete move is requested again.
+/// Timeout for a move to complete. After it, the mover stops waiting and requests a new move.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// One-way delay of the links to all nodes except the one that placement should choose as nearest.
 const FAR: Duration = Duration::from_millis(20);

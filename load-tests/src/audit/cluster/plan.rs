@@ -30,7 +30,7 @@ const PLANTED: f64 = 0.25;
 const ASKED: f64 = 0.25;
 /// Minimum duration of a fault from `NodeFault::PLANTED`, such as a full disk.
 const PLANTED_FOR: Duration = Duration::from_secs(2);
-/// Duration of a disk hang. A node gives up on a hung disk after ten seconds.
+/// Minimum duration of a disk hang. Longer than a node's disk timeout of ten seconds.
 const HANGS_FOR: Duration = Duration::from_secs(12);
 
 /// A planned fault of a node.
@@ -52,8 +52,8 @@ pub(super) struct NodeFaultPlan {
     pub(super) asks: bool,
 }
 
-/// Draws faults that the harness plants in its nodes. It has its own generator, so that it does not change the sequence
-/// that [`NodeFaultPlan::draw`] produces for a seed.
+/// Draws the faults in `NodeFault::PLANTED`, such as a full disk. Has its own random generator, so that it does not
+/// change the sequence that [`NodeFaultPlan::draw`] produces for a seed.
 pub(super) struct PlantedFaultPicker {
     random: SmallRng,
     /// If not empty, every fault is drawn from this list. If empty, a fault from `NodeFault::PLANTED` is drawn

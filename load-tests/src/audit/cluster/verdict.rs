@@ -14,7 +14,7 @@ const TAKEOVER_GOAL: Duration = Duration::from_secs(3);
 /// The takeover goal after a hung disk. The node's disk timeout is ten seconds.
 const HANGING_GOAL: Duration = Duration::from_secs(12);
 
-/// Takeovers, grouped by the active node's fault.
+/// A cluster audit's results: takeovers by kind of fault, the doctor's diagnoses, and fault and move counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterVerdict {
     pub(crate) killed: TakeoverDurations,

@@ -14,8 +14,8 @@ pub(super) const BOXES: usize = 3;
 const PAUSE_MS: RangeInclusive<u64> = 100..=1500;
 /// The range of a killed agent's downtime, in milliseconds.
 const DEAD_MS: RangeInclusive<u64> = 0..=300;
-/// The kinds of partition. If a box can send but not receive (`Deaf`), the cluster decides its edits, but the box gets
-/// no verdict and must retry them.
+/// The kinds of partition. If a box can send but not receive (`Deaf`), the cluster accepts or refuses the box's edits,
+/// but the box gets no response and must retry them.
 const CUTS: [PartitionKind; 3] = [PartitionKind::BothWays, PartitionKind::Deaf, PartitionKind::Mute];
 
 /// An action that injects a fault into a box, or ends one.

@@ -18,7 +18,7 @@ pub(crate) struct RepeatedRunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SiteMoveArgs {
-    /// Number of additional devices in the store, each with a series of past readings
+    /// Number of fridges to add to the store, each with a series of past readings
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1_000))]
     pub(crate) fridges: u32,
     /// Number of days of past readings per fridge

@@ -1,4 +1,4 @@
-//! Measures a [`site_move`] between cells. `operator` makes cells and places sites.
+//! Measures a [`site_move`] between cells. The `operator` module creates cells and places sites.
 
 pub(crate) mod args;
 pub(crate) mod operator;

@@ -43,7 +43,7 @@ async fn report_fridge(gateway: &Gateway, number: u32, days: u64) -> anyhow::Res
     let now = SystemClock::default().wall();
     for day in 0..days {
         let reading = |step: u64| {
-            // A compressor's cycle between 2 and 6 degrees.
+            // Simulate a compressor cycle between 2 and 6 degrees.
             let celsius = 2.0 + ((step * 3 + day) % 80).abs_diff(40) as f64 / 10.0;
             let patch = Value::Object([("celsius".into(), celsius.into())].into_iter().collect());
             let age_ms = ((days - day) * STEPS_PER_DAY - step) * STEP_MS;

@@ -1,4 +1,4 @@
-//! A node with the fleet's twins, and a report load that runs in laps: in each lap, every twin reports once.
+//! A node seeded with the fleet's twins, and a report load that runs in laps: in each lap, every twin reports once.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct ColdFleet {
     twins: Arc<SeededTwins>,
 }
 
-/// The length and the rate of a report load.
+/// The limits (report count and duration) and the rate of a report load.
 #[derive(Clone, Copy)]
 pub(super) struct Stretch {
     pub(super) reports: u64,

@@ -1,6 +1,8 @@
-//! S2: three laps, in each of which every twin reports once, under three memory budgets: the fleet fits as active
-//! twins, fits only as packed twins, or does not fit. Runs alternate with Redis and, with `--twinds`, with the earlier
-//! build. S3: one lap that takes ten minutes.
+//! Scenarios S2 and S3. In a lap, every twin reports once.
+//!
+//! S2 runs three laps under each of three memory budgets: the fleet fits as active twins, fits only as packed twins, or
+//! does not fit. Runs alternate with Redis (under the largest budget) and, with `--twinds`, with the earlier build. S3
+//! runs one lap that takes ten minutes.
 
 use std::path::PathBuf;
 use std::time::Duration;

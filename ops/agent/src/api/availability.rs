@@ -149,7 +149,7 @@ fn set_expectation(agent: &Agent, id: &TwinId, expect: Option<&Expectation>) -> 
     is_silent
 }
 
-/// `POST /v1/twins/{id}/unknown`.
+/// Handles `POST /v1/twins/{id}/unknown`, which marks a reported value as unknown.
 pub(super) async fn mark(agent: &Arc<Agent>, id: &TwinId, body: Incoming) -> Result<Response, Problem> {
     let body: UnknownBody = read(body).await?;
     let patch = body.check(agent.twins.lock().by_id.get(id).map(Box::as_ref))?;
@@ -164,7 +164,7 @@ pub(super) async fn mark(agent: &Arc<Agent>, id: &TwinId, body: Incoming) -> Res
     saved(agent, StatusCode::ACCEPTED).await
 }
 
-/// `DELETE /v1/twins/{id}/unknown`.
+/// Handles `DELETE /v1/twins/{id}/unknown`, which clears all of a device's unknown values.
 pub(super) async fn unmark(agent: &Arc<Agent>, id: &TwinId) -> Result<Response, Problem> {
     {
         let mut twins = agent.twins.lock();

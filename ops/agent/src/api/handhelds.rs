@@ -1,4 +1,5 @@
-//! The TLS listener for handhelds on the store's LAN: one page, and two routes that need a token of scope `edit`.
+//! The TLS listener for handhelds on the store's LAN. It serves a web page, and two API routes that need a token of
+//! scope `edit`.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -44,7 +45,7 @@ pub(crate) struct Handhelds {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     pub(crate) address: SocketAddr,
-    /// The certificate's public key, as curl's `--pinnedpubkey` takes it.
+    /// The hash of the certificate's public key, in the format of curl's `--pinnedpubkey`.
     pub(crate) pin: String,
 }
 
@@ -152,7 +153,7 @@ async fn handle(agent: &Arc<Agent>, request: Request<Incoming>) -> Result<Respon
     }
 }
 
-/// Parses the id of a twin that handhelds may see. The box's own twin is hidden, since it holds the maps.
+/// Parses the id of a twin that handhelds may see. The box's own twin is hidden, since it holds the drivers' maps.
 ///
 /// For a device of another box, the error names that box if the cell is reachable.
 async fn device(agent: &Agent, segment: &str) -> Result<TwinId, Problem> {

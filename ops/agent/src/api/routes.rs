@@ -27,7 +27,8 @@ use crate::twins::{Object, ReportPatch};
 
 pub(super) struct Api {
     pub(super) reader: TwinReader,
-    /// Set once the outbox is open. Until then, only reads of local twins are served, and other requests wait.
+    /// Set once the outbox is open. Until then, only reads of local twins and `GET /v1/events` are served, and other
+    /// requests wait.
     pub(super) agent: Arc<SetOnce<Arc<Agent>>>,
     pub(super) streams: Arc<Semaphore>,
 }

@@ -29,7 +29,8 @@ use crate::agent::Agent;
 use crate::limits::{CONNECTIONS_MAX, STREAMS_MAX, TICK};
 use crate::twin_reader::TwinReader;
 
-/// Binds the socket for the agent's user and group, replacing a stale socket that a killed agent has left.
+/// Binds the socket, with access for the agent's user and group only. Replaces a stale socket that a killed agent has
+/// left.
 pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
     let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {

@@ -1,4 +1,4 @@
-//! The span of a request to the local API.
+//! Creates the tracing span of a request to the local API.
 
 use std::sync::LazyLock;
 

@@ -4,8 +4,8 @@
 //! lost. For a box's own twin, the attempt takes precedence, since after a replacement the twin's `reported` describes
 //! the old box's disk.
 //!
-//! **Invariant:** neither a restore nor a missing attempt alone starts a command for a device. The attempt may be
-//! missing only because the box is a replacement.
+//! **Invariant:** neither a restore nor a missing attempt alone starts a command for a device. A missing attempt does
+//! not prove that the value is not installed, since the box may be a replacement.
 
 use twin_core::recovery::LINEAGE_SPAN;
 use twin_core::section::SectionTreeNode::Leaf;

@@ -110,7 +110,7 @@ impl Installs {
     /// Handles a twin's current desired value.
     ///
     /// # Errors
-    /// Fails if the command could not be started.
+    /// Fails if the installation has not started and must be retried, as after a transient download error.
     async fn follow(&self, installer: &Installer, id: &TwinId) -> Result<Progress, String> {
         let is_box = *id == self.agent.own_id;
         let Some((mut desired, _)) = self.agent.reader.desired(id).filter(|_| is_box == installer.twins.is_none())

@@ -32,8 +32,8 @@ pub(super) struct Installation<'a> {
 pub(super) enum Progress {
     /// Nothing is left to do for this value.
     Done,
-    /// The twin's state cannot be determined: the box is offline, does not serve the device, or has a different desired
-    /// value than the cluster.
+    /// The twin's state cannot be determined: the device is not attached, reading the twin failed, the box and the
+    /// cluster have different desired values, or the agent is stopping.
     TwinUnknown,
 }
 
@@ -68,8 +68,8 @@ impl Installation<'_> {
                         Ok(()) => break Attempt { error: None, ..attempt },
                         Err(Failed(reason)) => break Attempt { error: Some(reason), ..attempt },
                         Err(not_started) => {
-                            // If the earlier attempt cannot be restored, remove the file, which would wrongly record an
-                            // interrupted attempt.
+                            // Write back the previous attempt. If there is none or the write fails, remove the attempt
+                            // file, which would wrongly record an interrupted installation.
                             if !last.is_some_and(|last| self.store(&last)) {
                                 self.file.remove();
                             }
@@ -125,7 +125,7 @@ impl Installation<'_> {
         )
     }
 
-    /// Waits for a content, and verifies it.
+    /// Waits until the content is cached, and verifies its signature and the signed comment.
     async fn fetch(&self, id: ContentId) -> Result<VerifiedFile, InstallError> {
         // A disk error says nothing about the content, so it causes a retry instead of a rejection of the value.
         let classify = |error: ContentError| {

@@ -15,7 +15,7 @@ use crate::limits::{INSTALL_FILE_BYTES_MAX, INSTALL_TIMEOUT, TRIAL_TIMEOUT};
 use crate::maps::duration;
 use crate::subscriptions::TwinPatterns;
 
-/// The properties of a box's twin that the agent uses itself.
+/// Properties of a box's twin that the agent uses itself, and that an installer therefore cannot use.
 const RESERVED: [&str; 7] = ["modbus", "mqtt", "agent", "starts", "selfTest", "unreadable", "handhelds"];
 
 /// One installer: a TOML table in the installers file.

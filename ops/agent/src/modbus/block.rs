@@ -34,7 +34,7 @@ impl Span {
 pub(super) struct Block {
     pub(super) span: Span,
     pub(super) every: Duration,
-    /// Ordered by address and width.
+    /// The block's registers, ordered by address and width.
     pub(super) registers: Vec<Register>,
 }
 

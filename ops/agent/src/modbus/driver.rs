@@ -146,7 +146,8 @@ impl Driver {
         }
     }
 
-    /// Compares the fresh values of a block with the desired ones.
+    /// Compares the values just read from a block with the desired values, and carries out the resulting steps, such as
+    /// writes.
     async fn compare(&mut self, index: usize, (block, words): &BlockResult) {
         let unit = Arc::clone(&self.units[index].unit);
         for (register, held) in block.readings(words).filter(|(register, _)| register.is_writable && words.is_ok()) {

@@ -23,7 +23,7 @@ pub(super) enum Failure {
     NoResponse(String),
     /// The unit asks for a later retry.
     Busy(String),
-    /// The unit does not accept this request.
+    /// The unit does not accept this request, or its response has the wrong function or length.
     Refused(String),
 }
 

@@ -115,7 +115,7 @@ impl Link {
     }
 
     /// Waits for a second response, which would follow if `response` was a stray frame. Returns true if a different
-    /// response arrives.
+    /// response arrives, or if the line is not open.
     async fn is_contradicted(&mut self, request: &Request, response: &[u8]) -> bool {
         let timeout = self.settings.timeout;
         let history = self.history(request);

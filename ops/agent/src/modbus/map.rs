@@ -14,7 +14,7 @@ use crate::limits::MODBUS_EVERY;
 use crate::maps::{duration, member};
 use crate::twins::Object;
 
-/// The most registers that Modbus reads in one request.
+/// Maximum number of registers that Modbus allows in one read request.
 const BLOCK_WIDTH_MAX: u16 = 125;
 
 /// A bus with at least one unit (Modbus device).

@@ -245,7 +245,8 @@ impl Register {
         })
     }
 
-    /// Converts a desired value to registers. It is refused unless reading them back gives the same value.
+    /// Converts a desired value to register words. Fails if the value has the wrong type, is out of range, or would not
+    /// read back as the same valid value.
     pub(super) fn encode(&self, value: &Value) -> Result<Vec<u16>, String> {
         if let Format::Bit(_) = self.format {
             return value.as_bool().map(|bit| vec![bit.into()]).ok_or_else(|| format!("{value} is not true or false"));

@@ -13,10 +13,11 @@ use super::polls::{BlockResult, Contact, Polls, Read};
 use super::settings::LinkSettings;
 use crate::limits::{MODBUS_BACKOFF_MAX, MODBUS_MISSES_MAX, TICK};
 
-/// Polling of a silent or slow unit pauses for this multiple of its request's duration.
-const REST_TIMES: u32 = 10;
-/// After an unanswered request to a dead unit or an ignored register, all such requests wait for this multiple of its
+/// Polling of a dead unit, or of a block that is answered slowly, pauses for this multiple of the last request's
 /// duration.
+const REST_TIMES: u32 = 10;
+/// After an unanswered request to a dead unit or an ignored register, all further requests to dead units and ignored
+/// registers wait for this multiple of the unanswered request's duration.
 const SPARE_TIMES: u32 = 5;
 /// A response counts as slow if it takes longer than `timeout / SLOW_DIVISOR`.
 const SLOW_DIVISOR: u32 = 4;
@@ -84,7 +85,7 @@ impl Schedule {
     pub(super) fn new(bus: &Bus, known: impl Fn(usize) -> Option<Reach>, now: Instant) -> Self {
         let units = bus.units.iter().enumerate().map(|(index, unit)| {
             let reach = known(index);
-            // Poll the units that were reachable first, since they hold a lease.
+            // Units that were reachable are polled before the others, since they hold a lease.
             let due = if reach == Some(Reach::Answers) { now } else { now + Duration::from_millis(1) };
             ScheduledUnit { polls: Polls::new(unit.blocks.clone(), due), reach, unwitnessed: 0 }
         });

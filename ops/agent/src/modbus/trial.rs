@@ -43,9 +43,10 @@ fn has_moved(running: &[Bus], bus: &Bus, unit: &Unit, register: &Register) -> bo
     })
 }
 
-/// Reads each value whose address has changed, and returns the first failure. No driver may run meanwhile.
+/// Reads each value that the device currently delivers and whose address has changed. Returns the first failure. No
+/// driver may run meanwhile.
 pub(crate) async fn find_regression(agent: &Agent, running: &[Bus], new: &[Bus]) -> Option<Regression> {
-    // Select the values to try first, since leases expire during the trial.
+    // Select all the values to test before reading any, since leases expire during the trial.
     let mut trials = Vec::new();
     for (bus, unit) in new.iter().flat_map(|bus| bus.units.iter().map(move |unit| (bus, unit))) {
         let moved = unit.registers().filter(|register| has_moved(running, bus, unit, register));

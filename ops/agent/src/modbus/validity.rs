@@ -10,7 +10,7 @@ use super::register::Format;
 /// The valid values of a register.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Validity {
-    /// The bounds of scaled values.
+    /// The valid range of the value after scaling.
     pub(super) range: Option<RangeInclusive<f64>>,
     /// Whether the register has a scale. An unsigned register without a scale may be a counter or a bit mask, whose
     /// maximum value is valid.

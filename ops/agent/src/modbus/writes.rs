@@ -49,7 +49,7 @@ struct Write {
     refusal: Option<String>,
     backoff: Duration,
     retry_at: Instant,
-    /// The reason, once the value is rejected.
+    /// The reason for rejecting the value; `None` until it is rejected.
     rejection: Option<String>,
 }
 
@@ -131,7 +131,8 @@ impl Writes {
         self.0.retain(|_, write| write.rejection.is_some());
     }
 
-    /// Forgets the attempts for a different value, and a rejection of a value that is no longer settled.
+    /// Forgets the register's write progress if it belongs to a different desired value, or records a rejection
+    /// although the value is no longer settled.
     fn forget_outdated(&mut self, register: &Register, desired: &Desired) {
         let is_outdated =
             |write: &Write| !is_same(&write.value, &desired.value) || write.rejection.is_some() && !desired.is_settled;

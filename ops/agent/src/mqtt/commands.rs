@@ -1,7 +1,8 @@
 //! Decides when to send a command for a desired value, and when to reject the value. Does no I/O.
 //!
-//! A new desired value is sent immediately. After that, only fresh values from the device trigger a command. So a
-//! sleeping device is not flooded and causes no rejection, and cached values trigger neither commands nor rejections.
+//! A new desired value is sent immediately. After that, only a fresh value from the device, or the recovery of the
+//! broker or bridge, triggers a command. So a sleeping device is not flooded and causes no rejection, and cached values
+//! trigger neither commands nor rejections.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,8 @@ struct Command {
 #[derive(Debug, PartialEq)]
 pub(super) enum CommandStep {
     Send,
-    /// The device has the value. A later change made at the device itself is not reverted.
+    /// The device has the value. A later change made at the device itself is not reverted, unless the property is
+    /// enforced.
     Settle,
     Reject(String),
 }

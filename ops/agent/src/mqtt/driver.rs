@@ -82,7 +82,7 @@ pub(crate) fn drive(
 struct Driver<'a> {
     agent: &'a Agent,
     intake: Intake<'a>,
-    /// When the broker connection failed. Cleared once a connection has stayed up.
+    /// When the broker connection failed. Cleared once a new connection has stayed up for `MQTT_CATCH_UP`.
     down_since: Option<Instant>,
     /// The topics of the bridges whose self-test checks fail.
     dead_bridges: BTreeSet<String>,

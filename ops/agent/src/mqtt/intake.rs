@@ -190,8 +190,8 @@ impl<'a> Intake<'a> {
                 }
             }
 
-            // Several maps may share a topic, each for its own kind of message, so drop errors that only concern data
-            // that another rule has read.
+            // Several maps may share a topic, each for its own kind of message. So drop a rule's error that it found
+            // nothing to read if another rule has read the message.
             errors.retain(|error| !(readers > 0 && error.starts_with(NO_FIELDS) || readers > 1 && error == NOT_READ));
             errors.dedup();
             batch.unreadable.extend(errors.into_iter().map(|error| (message.topic.clone(), error)));

@@ -19,7 +19,7 @@ pub(super) const BROKER: &str = "MQTT broker";
 pub(super) struct Settings {
     pub(super) expect: Within,
     pub(super) sleeps: bool,
-    /// The name and the topic of its bridge.
+    /// The name and the availability topic of the device's bridge.
     pub(super) bridge: Option<(String, String)>,
 }
 
@@ -51,7 +51,8 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    /// Records a new reading, whatever its timestamp. Returns whether the device has come back online.
+    /// Records a new reading, whatever its timestamp. If `ends_will`, the reading also cancels the device's will or
+    /// offline notice. Returns whether the device has come back online.
     pub(super) fn hear(&mut self, ends_will: bool) -> bool {
         let was_offline = self.is_offline();
         self.quiet = Duration::ZERO;
@@ -97,7 +98,8 @@ impl Presence {
         }
     }
 
-    /// Advances the time. Returns whether the silence duration counts towards `expect`, and so should be saved.
+    /// Advances the device's timers by `time`. Returns whether the silence duration is still counting towards the
+    /// `expect` timeout, and so should be saved.
     pub(super) fn listen(&mut self, time: Duration) -> bool {
         let is_counting = self.settings.expect.ms().is_some() && !self.is_silent();
         self.quiet = self.quiet.saturating_add(time);

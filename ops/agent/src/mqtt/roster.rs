@@ -141,7 +141,8 @@ pub(super) fn resume_bridges(twins: &LocalTwins, now: Instant) -> Bridges {
     bridges
 }
 
-/// Records that the connection to the broker has failed, and marks the commands that may have been lost for retry.
+/// Records that the connection to the broker has failed. Unconfirmed commands may have been lost, so they are marked
+/// for retry.
 pub(super) fn lose_broker(twins: &mut LocalTwins, now: Instant) {
     for device in twins.by_id.values_mut().filter_map(|twin| twin.mqtt.as_mut()) {
         device.presence.lose_broker();
@@ -191,7 +192,8 @@ pub(super) fn review(twins: &mut LocalTwins, bridges: &Bridges, broker_error: Op
     review
 }
 
-/// Compares a twin's desired values with its device's. `fresh` are the properties that the device has just reported.
+/// Compares a twin's desired values with the device's values, and returns the commands and rejections that are due.
+/// `fresh` lists the properties that the device has just reported.
 pub(super) fn due_writes(
     rules: &[Rule],
     twins: &mut LocalTwins,

@@ -13,7 +13,7 @@ use crate::subscriptions::TwinPatterns;
 use crate::twins::{LocalTwin, Object, Placeholders, is_same};
 
 /// The property name that marks an availability topic. If a map reports this property, its messages are read as
-/// availability notices.
+/// availability notices, unless they say online and also carry other data.
 pub(super) const ONLINE: &str = "online";
 
 #[derive(Debug)]
@@ -33,13 +33,14 @@ pub(crate) struct Rule {
     pub(super) identity: BTreeMap<String, String>,
     /// Whether the rule's twins are meant to receive values from other sources too.
     pub(super) is_shared: bool,
-    /// Whether other software uses the same availability topics, so that a notice must not create a twin.
+    /// Whether other software uses the same availability topics. If so, a notice counts only after another message of
+    /// the same map has identified the device.
     pub(super) is_tentative: bool,
     /// Topics that are skipped.
     pub(super) ignore: TwinPatterns,
     /// Topic filters under which a message that no rule reads is counted as unreadable.
     pub(super) watch: Vec<String>,
-    /// Reads the reported values.
+    /// The mapping from a payload to reported values.
     pub(super) values: ValueMap,
     /// The JSON pointer to each event's payload, by event name.
     pub(super) events: BTreeMap<String, String>,

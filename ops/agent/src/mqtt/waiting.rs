@@ -19,7 +19,7 @@ pub(super) struct ReadMessage<'a> {
     pub(super) delivery: Delivery,
 }
 
-/// The latest message of each twin, rule and topic.
+/// The waiting messages. Only the latest is kept for each combination of twin, rule and topic.
 #[derive(Default)]
 pub(super) struct Waiting<'a> {
     by_twin: BTreeMap<TwinId, Vec<ReadMessage<'a>>>,
@@ -52,7 +52,8 @@ impl<'a> Waiting<'a> {
         messages
     }
 
-    /// Returns the twins that have a non-tentative message, which waits only for the twin to exist.
+    /// Returns the twins that have a waiting message from a rule without `is_tentative`. Such a message waits only for
+    /// its twin to exist.
     pub(super) fn twins(&self) -> impl Iterator<Item = &TwinId> {
         let is_ready = |messages: &Vec<ReadMessage<'_>>| messages.iter().any(|message| !message.rule.is_tentative);
         self.by_twin.iter().filter(move |(_, messages)| is_ready(messages)).map(|(id, _)| id)

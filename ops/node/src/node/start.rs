@@ -196,8 +196,8 @@ fn log_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: Durat
     );
 }
 
-/// Registers the data directory's admin token in the cluster. Creates a token if neither the directory nor the cluster
-/// has one; see [`crate::token`].
+/// On the active node, registers the data directory's admin token in the cluster. If neither the directory nor the
+/// cluster has a token, uses the bootstrap token, or else creates a token; see [`crate::token`].
 async fn hand_over(
     file: Option<TokenFile>,
     options: &NodeOptions,

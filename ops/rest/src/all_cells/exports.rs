@@ -154,10 +154,11 @@ impl MergedExport {
 
     /// Returns the next lines, including the final line if the export is over.
     ///
-    /// If a site moved between cells meanwhile, the lines could omit or duplicate its twins. In that case the lines are
-    /// discarded, and all streams restart after the last line sent.
+    /// If a site moved between cells meanwhile, the lines could omit or duplicate its twins. Unless the export allows
+    /// stale reads, the lines are then discarded, and all streams restart after the last line sent.
     async fn next_chunk(&mut self) -> Vec<u8> {
-        // Site moves are paused during a retry, but only for this one chunk, so that a slow client cannot delay a move.
+        // If the chunk must be read again, site moves are paused until this one chunk is complete. The pause ends
+        // before the chunk is sent, so a slow client cannot delay a move.
         let mut hold = None;
         loop {
             let sent = self.sent.clone();

@@ -238,8 +238,8 @@ pub(crate) async fn summarize_sites(
     }
 
     let sites = merge(pages, usize::MAX).items.into_iter().map(|(_, site)| site).collect();
-    // Take the oldest timestamps. All have the same format and time zone, so they can be compared as strings. `None`,
-    // from a cell that has not counted its twins yet, sorts first.
+    // Use the oldest of the cells' timestamps. All have the same format and time zone, so they can be compared as
+    // strings. `None`, from a cell that has not counted its twins yet, sorts first.
     let at = at.into_iter().min().flatten();
     let counted_at = counted_at.into_iter().min().flatten();
 

@@ -60,7 +60,7 @@ impl OldestCopyAge {
 }
 
 /// Runs `ask`, which reads all cells, and retries it if a site moved between cells meanwhile, since the result could
-/// then omit the site. Stale reads are not retried.
+/// then omit the site. Stale reads, and results that omit a cell, are not retried.
 async fn read_across_moves<T>(
     rest: &RestState,
     is_stale: bool,

@@ -168,7 +168,8 @@ async fn ask_cell_of_site(
     match omissions.unless_down(rest, (cell, asked.is_stale), answer).await {
         Some(Ok(answer)) => Ok(Some((cell, answer))),
         Some(Err(CellFailure::Lost(why))) => Err(cell_query_interrupted(rest, cell, &why)),
-        // The site may have moved, so fall back to querying all cells.
+        // The cell is down or unreachable, or has refused the request. The site may have moved, so fall back to
+        // querying all cells.
         None | Some(Err(CellFailure::Unreached(_) | CellFailure::Refused(_))) => Ok(None),
     }
 }

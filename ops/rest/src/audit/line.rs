@@ -71,7 +71,7 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// The previous state of the resource that the request changed or deleted: a definition, without its secrets, or a
-    /// site's title, tags and time zone. Empty if the node's state is encrypted.
+    /// site's title, tags and time zone. An empty object if the node's state is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub former: Option<serde_json::Value>,

@@ -18,7 +18,7 @@ use crate::limits::AUDIT_PAGE_BYTES_MAX;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AuditPage {
     pub(crate) lines: Vec<Line>,
-    /// The cursor for the next page, which holds the lines with lower numbers than this. `None` if there are no more
+    /// The cursor for the next page, which contains the lines numbered below this value. `None` if there are no more
     /// lines.
     pub(crate) next: Option<u64>,
 }

@@ -88,7 +88,7 @@ pub struct SecurityMonitor(Arc<SecurityMonitorInner>);
 struct SecurityMonitorInner {
     audit: AuditLog,
     counted: Family<EventLabels, Counter>,
-    /// The events seen since the last [`SecurityMonitor::gather`], by event and source.
+    /// The events seen since the last [`SecurityMonitor::gather`], by event kind and source.
     window: Mutex<HashMap<(SecurityEventKind, String), RepeatedEvents>>,
     edits: Mutex<EditLineBudgets>,
     refusals: Mutex<RefusalBudgets>,
@@ -152,9 +152,9 @@ impl RepeatedEvents {
     }
 }
 
-/// Returns the reason by which events are grouped: the detail without the target and without digits (counts, ports), so
-/// that one fault across a fleet yields one reason. The detail of a refused token is kept intact, since it may hold a
-/// person's e-mail address.
+/// Returns the reason by which events are grouped: the record's `detail`, followed by its `who`. The target and all
+/// digits (counts, ports) are removed from the detail, so that one fault across a fleet yields one reason. The detail
+/// of a refused token is kept intact, since it may hold a person's e-mail address.
 fn reason_of(event: SecurityEventKind, record: &Record) -> String {
     let mut detail = record.detail.clone().unwrap_or_default();
     if event != SecurityEventKind::TokenRefused {

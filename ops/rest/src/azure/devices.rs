@@ -342,7 +342,7 @@ impl DevicePutFields {
         })
     }
 
-    /// Describes the request for the audit log.
+    /// Returns the end of the audit detail: whether the device gets its own keys or certificate, and is disabled.
     fn audit_suffix(&self) -> String {
         let by = match &self.authentication {
             Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with its own keys",

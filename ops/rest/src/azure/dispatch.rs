@@ -166,7 +166,8 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
 fn admin_api_uri(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let given = request.query_string().split('&').filter(|pair| !pair.is_empty() && !pair.starts_with(API_VERSION));
     let path = request.uri().path();
-    // Azure IoT Hub resends written desired values to the device, with a new version, even if they are unchanged.
+    // Mark twin writes with `SET_AGAIN`, because Azure IoT Hub resends written desired values to the device, with a new
+    // version, even if they are unchanged.
     let is_change = path.starts_with("/twins/") && matches!(*request.method(), Method::PATCH | Method::PUT);
     let query = given.chain(is_change.then_some(SET_AGAIN)).collect::<Vec<_>>().join("&");
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };

@@ -53,8 +53,8 @@ fn answer(problem: &HttpProblem) -> HttpResponse {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(ERROR_CODE, HeaderValue::from_static(name));
     let detail = problem.detail();
-    // Azure IoT Hub has two message formats. Its SDKs expect the error number when a method call fails, and the error
-    // name for all other errors.
+    // Azure IoT Hub has two message formats. Its SDKs expect the error number for `DeviceNotOnline` and
+    // `GatewayTimeout`, which method calls fail with, and the error name for all other errors.
     let message = if matches!(number, 404_103 | 504_101) {
         json!({ "errorCode": number, "message": detail }).to_string()
     } else {

@@ -79,8 +79,8 @@ pub(super) async fn query(
 pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, HttpProblem> {
     Ok(match text_of(request.headers(), &ITEMS_MAX)? {
         None => PAGE_LIMIT_DEFAULT,
-        // Cap the value instead of refusing it: tools request the total number of items that they want, and accept
-        // smaller pages.
+        // Cap the value instead of refusing it: tools put the total number of items that they want in this header, and
+        // accept smaller pages.
         Some(text) => {
             let wrong = || {
                 let detail = format!("header {ITEMS_MAX} must be a positive integer, not {text:?}");

@@ -53,8 +53,8 @@ pub(super) async fn put(
     answered(&rest, answer).await
 }
 
-/// The twin members that are read from a request; all others are ignored. `site` and `incarnation` indicate that the
-/// client read the document from this service.
+/// The twin members that are read from a request; all others are ignored. `site` and `incarnation` are present if the
+/// client sends back a document that it read from this service.
 const KNOWN: [&str; 7] = ["deviceId", "etag", "tags", "properties", "desired", "site", "incarnation"];
 
 async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentType) -> Result<JsonBody, HttpProblem> {

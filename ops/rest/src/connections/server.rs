@@ -205,7 +205,7 @@ async fn serve(
     let forwarded = actix_web::rt::spawn(async { tokio::join!(forwarded, azure) });
     let served = server.await;
 
-    // Wait for forwarded requests only in a graceful stop.
+    // Wait for forwarded requests and requests to Azure's API only if the stop is graceful.
     if is_stopping.notified().now_or_never().is_some() {
         let _ended = forwarded.await;
     }

@@ -219,7 +219,7 @@ impl AnonymousConnection {
         self.0.left.cancelled().await;
     }
 
-    /// Marks the connection as carrying a backup from now on, which gives the client a longer timeout for reading.
+    /// Marks the connection as carrying a backup download, which extends the timeout for a client that does not read.
     pub(crate) fn takes_backup(&self) {
         self.0.takes_backup.store(true, Ordering::Relaxed);
     }

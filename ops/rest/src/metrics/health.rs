@@ -11,8 +11,8 @@ use twin_health::{Health, ProblemKind, ProblemTotal};
 
 use super::collected::MetricWriter;
 
-/// Writes the problem counts of the cells that this node leads. Writes no samples before the first count, since a zero
-/// would suggest that the sites are healthy.
+/// Writes the problem counts of the cells that this node leads. Writes no samples until the problems have been counted
+/// once, since a zero would suggest that the sites are healthy.
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let cells = cluster.node().replicas();
     let totals: Vec<_> = cells.iter().filter_map(|(_, cell)| cell.feature::<Health>().problem_totals()).collect();
@@ -47,7 +47,7 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
     })
 }
 
-/// Recounts the problems of each cell that is due for a recount.
+/// Recounts the problems of each cell that this node leads, if a recount is due.
 pub(super) async fn renew(cluster: &CellHandle) {
     let cells: Vec<Health> = cluster.node().replicas().iter().map(|(_, cell)| cell.feature()).collect();
     futures_util::future::join_all(cells.iter().map(Health::renew_totals)).await;

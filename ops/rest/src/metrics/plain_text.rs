@@ -1,6 +1,6 @@
 //! The text format of Prometheus, version 0.0.4, for clients that do not ask for OpenMetrics. The samples are the same
-//! in both formats, and only the metadata differs: here a counter's family has the name of its samples, and there is no
-//! `# EOF`.
+//! in both formats, and only the metadata differs: in this format, a counter's family name includes the `_total`
+//! suffix, and there is no `# EOF`.
 
 /// The suffix that OpenMetrics appends to a counter's family name.
 const COUNTER_SUFFIX: &str = "_total";

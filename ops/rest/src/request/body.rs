@@ -12,7 +12,7 @@ use twin_core::value::{Members, Value};
 use super::problem::HttpProblem;
 use crate::limits::{BODY_BYTES_MAX, BODY_DISCARDED_BYTES_MAX, BODY_TIMEOUT};
 
-/// Content type of every JSON body.
+/// The media type of plain JSON bodies.
 pub(crate) const JSON: &str = "application/json";
 /// The media type of RFC 7396, which PATCH accepts besides plain JSON.
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -59,7 +59,8 @@ pub(crate) async fn read_json(
     Ok(JsonBody { value, bytes: bytes.len() })
 }
 
-/// Reads a JSON body without parsing it, after checking its content type. Refuses a byte order mark.
+/// Reads a JSON body without parsing it, after checking its content type. Refuses a body that starts with a byte order
+/// mark.
 pub(crate) async fn read_text(
     request: &HttpRequest,
     payload: Payload,

@@ -1,9 +1,9 @@
 //! Conditional requests (RFC 9110 section 13).
 //!
-//! An ETag header is `"<steering>.<hash of the representation>"`. A read's `If-None-Match` compares the whole tag, so
-//! that a cache notices every change. `If-Match` compares only the steering part, which covers `tags` and `desired`, so
-//! that a device's reports never cause a conditional write to fail. The body's `etag` member is the steering part
-//! alone, and `If-Match` accepts either form, with or without quotes.
+//! An ETag header is `"<steering>.<hash of the representation>"`, where the steering part covers only `tags` and
+//! `desired`. A read's `If-None-Match` compares the whole tag, so that a cache notices every change. `If-Match`
+//! compares only the steering part, so that a device's reports never cause a conditional write to fail. The body's
+//! `etag` member is the steering part alone, and `If-Match` accepts either form, with or without quotes.
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;

@@ -106,7 +106,7 @@ pub(crate) struct ConvergenceBody {
     reason: Option<String>,
 }
 
-/// The delivery state of a desired property.
+/// The convergence state of a desired property.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
@@ -115,7 +115,8 @@ pub(crate) enum ConvergenceState {
     Pending,
     /// Delivered to the device's gateway.
     Delivered,
-    /// The device reported the same value, or acknowledged the version of `desired` that set it.
+    /// The device reported the same value, or acknowledged the version of `desired` that set the property, or a later
+    /// version.
     Applied,
     /// The device rejected the value.
     Rejected,

@@ -134,8 +134,8 @@ impl FingerprintHasher {
     }
 
     fn put(&mut self, site: Option<&SiteId>, sections: [Option<&Value>; 2], precondition: &Precondition) {
-        // The fingerprint format `put 1` treats an omitted section as empty. Leaving a section unchanged is a different
-        // request, so it uses `put 2`.
+        // The fingerprint format `put 1` cannot distinguish an omitted section from an empty one. A request that omits
+        // a section leaves that section unchanged, so it uses the format `put 2`.
         let has_both = sections.iter().all(Option::is_some);
         self.add(if has_both { "put 1" } else { "put 2" });
         self.add(site.map_or("", |site| site.as_str()));
@@ -214,7 +214,7 @@ pub(crate) fn tell_outcome(response: &mut HttpResponse, outcome: &str, replayed:
     mark_replayed(response, replayed);
 }
 
-/// Sets the replay header.
+/// Sets `Idempotency-Replayed: true` if `replayed`.
 pub(crate) fn mark_replayed(response: &mut HttpResponse, replayed: bool) {
     if replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));

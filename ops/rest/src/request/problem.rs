@@ -208,7 +208,7 @@ impl HttpProblem {
         Self::bad_request("broken-body", format!("failed to read the request body: {cause}"))
     }
 
-    /// The 422 for a well-formed body that violates a rule.
+    /// The 422 for a well-formed body that violates the validation rule named `rule`.
     pub(crate) fn rule(rule: &str, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         let mut problem = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "document-rule", detail).at(pointer);
         problem.0.rule = Some(rule.to_owned());

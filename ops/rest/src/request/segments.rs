@@ -146,12 +146,12 @@ pub(crate) fn collection(request: &HttpRequest) -> Result<String, HttpProblem> {
     percent_decode(segment(request, NAME_AT - 1))
 }
 
-/// The `{name}` of `/api/v1/rules/{name}`, and likewise of filters, series and sinks.
+/// The `{name}` of `/api/v1/{collection}/{name}`, such as a rule's name, parsed as a definition name.
 pub(crate) fn definition_name(request: &HttpRequest) -> Result<DefinitionName, HttpProblem> {
     parse_definition(segment(request, NAME_AT))
 }
 
-/// The `{name}` of `/api/v1/twins/{id}/reminders/{name}` and `/api/v1/twins/{id}/series/{name}`.
+/// The `{name}` of `/api/v1/twins/{id}/{collection}/{name}`, such as the name of a reminder or a series.
 pub(crate) fn twin_item_name(request: &HttpRequest) -> Result<DefinitionName, HttpProblem> {
     parse_definition(segment(request, NAME_AT + 2))
 }

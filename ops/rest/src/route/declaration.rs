@@ -36,7 +36,7 @@ pub(crate) struct Route {
     pub(crate) describe: Option<Describe>,
     /// Additions to the OpenAPI operation that several routes share.
     pub(crate) extensions: Vec<fn(&mut Operation)>,
-    /// The values of a template's placeholders; see [`Self::variant`].
+    /// The placeholders of a route template, each with its value; see [`Self::variant`].
     pub(crate) words: Vec<(&'static str, &'static str)>,
 }
 

@@ -98,7 +98,7 @@ pub(crate) enum Idempotency {
 pub(crate) enum RouteTrait {
     /// A read-only request whose cost depends on its body. It is not retried if the node that serves it is lost.
     Query,
-    /// The body is a price list. Forwarding ends when the client disconnects.
+    /// The body is a price list file. A node that forwards the request cancels it if the client disconnects.
     ListFile,
     /// The response is a backup, which must not delay Raft's messages between nodes.
     Backup,

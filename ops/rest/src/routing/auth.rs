@@ -18,7 +18,7 @@ use crate::limits::{COPY_CHECK_INTERVAL, REPLICA_CATCH_UP_TIMEOUT};
 use crate::request::problem::HttpProblem;
 use crate::request::stale;
 
-/// A request's source address without the port, by which its security events are grouped.
+/// Returns a request's source IP address, without the port. Security events are grouped by this address.
 pub(crate) fn source(request: &ServiceRequest) -> String {
     request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
 }

@@ -16,8 +16,8 @@ use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, Head
 const CONSOLE_HEADER: HeaderName = HeaderName::from_static("twinmesh-console");
 const COOKIE_NAME: &str = "twinmesh-session";
 
-/// For a request from the console, replaces `Authorization` by the console's token. Returns whether `Authorization`
-/// held a proxy's credentials.
+/// If the request comes from the console, replaces `Authorization` with the console's token. Returns true if this
+/// displaced an existing `Authorization` header, which then held a reverse proxy's credentials.
 pub(super) fn authorize(headers: &mut HeaderMap) -> bool {
     let Some(given) = headers.remove(CONSOLE_HEADER).next() else { return false };
     let has_proxy_credentials = headers.remove(AUTHORIZATION).next().is_some();

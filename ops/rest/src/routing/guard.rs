@@ -162,8 +162,9 @@ async fn recorded(
         return while_admitted(response, caller, rest);
     }
 
-    // Audit lines for refused writes are rate-limited. The exceptions are 401 and 410, which a request may get while
-    // waiting for its device after the write was committed, and server errors other than 503, which indicate faults.
+    // Audit lines for refused writes of kind `Steering` are rate-limited. The exceptions are 401 and 410, which a
+    // request may get while waiting for its device after the write was committed, and server errors other than 503,
+    // which indicate faults.
     let is_refused = kind == Kind::Steering && matches!(response.status().as_u16(), 400 | 402..=409 | 411..=499 | 503);
     if let Some(record) = if is_refused { rest.watch.refused_write(record) } else { Some(record) } {
         // The request has already been handled, so ignore a failed audit write. The audit log itself counts and reports

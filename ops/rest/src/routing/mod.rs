@@ -1,4 +1,5 @@
-//! Takes a request to its handler: finds its route, authorises the caller, and selects the cell and node that serve it.
+//! Routes a request to its handler: finds its route, authorises the caller, and selects the cell and node that serve
+//! it.
 
 pub(crate) mod access;
 pub(crate) mod auth;

@@ -51,7 +51,8 @@ struct PlacementFields {
 /// Finds the cell that a request is for, and binds the request's state to it.
 ///
 /// # Errors
-/// The token is invalid, or the request names a cell that does not exist.
+/// Fails if the token is invalid, the request names a cell that does not exist, or the query string, the body or the
+/// registry cannot be read.
 pub(crate) async fn of_cell(
     rest: &Data<RestState>,
     route: &Route,

@@ -54,7 +54,8 @@ fn reach<'a>(route: &Route, caller: &'a Caller) -> &'a SiteReach {
 /// request.
 ///
 /// # Errors
-/// 403 `outside-site`; 429 if `admit_stream` refuses another stream.
+/// 403 `outside-site`; 400 if the query string or the site id in the path is malformed; 429 if `admit_stream` refuses
+/// another stream.
 pub(crate) fn confine(
     rest: &RestState,
     route: &Route,

@@ -11,7 +11,7 @@ pub(crate) struct AuditArgs {
     /// Show only entries of this kind.
     #[arg(long)]
     pub(crate) kind: Option<AuditKind>,
-    /// Show only this node's log.
+    /// Show only the log of the node with this name.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
     /// Show only entries before this entry number. Reads a single node's log: the active node's, or that of the node
@@ -23,7 +23,7 @@ pub(crate) struct AuditArgs {
 /// A kind of audit log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKind {
-    /// Changes to sites, gateways and tokens.
+    /// Administrative changes, such as to sites, gateways, tokens and definitions.
     Changes,
     /// Changes to twins.
     Steering,

@@ -1,4 +1,4 @@
-//! `twinctl rule`, `filter`, `series`, `sink`, `alarm` and `reminder`.
+//! `twinctl rule`, `filter`, `series`, `sink`, `template`, `alarm` and `reminder`.
 
 use clap::{ArgGroup, Args, Subcommand};
 
@@ -74,7 +74,7 @@ pub(crate) struct PointsArgs {
     /// Show points before this date or time. A date means 00:00 UTC, so that day is not included.
     #[arg(long, value_name = "TIME")]
     pub(crate) to: Option<String>,
-    /// Merge points into steps of this length, such as 1h or 1d.
+    /// Aggregate the points into intervals of this length, such as 1h or 1d.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) step: Option<u64>,
     /// Print CSV with a header row.
@@ -153,7 +153,7 @@ pub(crate) struct AlarmArgs {
     /// The alarm's source; required if several sources have an open alarm of this name.
     #[arg(long, value_parser = ["device", "rule", "behaviour", "system"])]
     pub(crate) source: Option<String>,
-    /// A note for the record, such as "stock moved".
+    /// A note to store with the alarm, such as "stock moved".
     #[arg(long)]
     pub(crate) note: Option<String>,
 }

@@ -26,7 +26,7 @@ pub(crate) struct ConfigApplyArgs {
     /// deleted.
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Allow steps that discard this kind of data. Repeatable.
+    /// Allow the changes that would discard this kind of data; without this option they are refused. Repeatable.
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub(crate) discard: Vec<Discard>,
     /// Overwrite this twin's manually set values with the folder's values. The id may contain one *, which matches any
@@ -35,7 +35,7 @@ pub(crate) struct ConfigApplyArgs {
     pub(crate) overwrite: Vec<String>,
 }
 
-/// A kind of data that a step of `config apply` may discard.
+/// A kind of data that `config apply` may discard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Discard {
     /// The points of a series.
@@ -46,8 +46,8 @@ pub(crate) enum Discard {
     Queues,
     /// The key of a box; discarding it disconnects the box.
     Keys,
-    /// The monitoring of a value, such as by an alarm rule. A cluster upgraded from an earlier release requires this
-    /// option only after `twinctl coverage enable`.
+    /// The monitoring of a value, which is lost if, for example, its alarm rule or series is removed. A cluster
+    /// upgraded from an earlier release requires this option only after `twinctl coverage enable`.
     Coverage,
     /// The twins whose rows were removed from a table of devices, and the twins and boxes of an archived site.
     Devices,

@@ -23,8 +23,8 @@ pub(crate) enum DeviceVerb {
     ///
     /// For a device that is already registered, prints its current connection string.
     Put(DeviceArgs),
-    /// Release devices held by `twind restore --hold`, so that they get their twins' full desired properties. Send the
-    /// current prices first.
+    /// Release devices held by `twind restore --hold`, so that they get their twins' full desired properties. First
+    /// update the twins with the current values, such as prices.
     Release {
         /// The devices' ids.
         #[arg(required_unless_present = "all")]

@@ -23,7 +23,8 @@ pub(crate) enum SignInCommand {
 pub(crate) enum PersonCommand {
     /// List the people who have signed in within 90 days.
     List,
-    /// End a person's sessions, and forget their groups. They can sign in again while they have a role.
+    /// End a person's sessions, and delete their stored group memberships. They can sign in again if they still have a
+    /// role.
     Delete {
         /// The person's e-mail address, or the id that `list` shows.
         person: String,

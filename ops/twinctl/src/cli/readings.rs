@@ -31,8 +31,8 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoverageCommand {
-    /// Enable coverage and limits after an upgrade, showing the effects first. This is permanent, and nodes of earlier
-    /// releases cannot join afterwards.
+    /// Enable coverage monitoring and alarm limits after an upgrade, showing the effects first. This is permanent, and
+    /// nodes of earlier releases cannot join afterwards.
     Enable {
         /// Only show what would change.
         #[arg(long)]

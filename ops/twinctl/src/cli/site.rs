@@ -38,8 +38,8 @@ pub(crate) enum SiteCommand {
         /// The policy for two gateways that use the same credentials. Unchanged if omitted; `replace` for a new site.
         #[arg(long)]
         on_conflict: Option<GatewayConflictPolicy>,
-        /// Whether offline gateways and devices, and faults of boxes, open alarms without any rule. Unchanged if
-        /// omitted; `on` for a new site.
+        /// Whether to open alarms automatically, without a rule, for offline gateways, offline devices and box faults.
+        /// Unchanged if omitted; `on` for a new site.
         #[arg(long, value_name = "SETTING", value_parser = ["on", "off"])]
         system_alarms: Option<String>,
         /// How the site's gateways connect to the cluster. Unchanged if omitted; `each` for a new site.
@@ -63,7 +63,7 @@ pub(crate) enum SiteCommand {
         #[command(flatten)]
         calendar: Box<CalendarArgs>,
     },
-    /// Print the record of a series as CSV: daily minimum and maximum, gaps, alarms, notes and mutes.
+    /// Print a site's report for one time series as CSV: daily minimum and maximum, gaps, alarms, notes and mutes.
     Report(ReportArgs),
     /// Show the downloads of content files by a site's gateways.
     Content {
@@ -186,7 +186,7 @@ pub(crate) enum UplinkMode {
 pub(crate) struct ReportArgs {
     /// The site's id.
     pub(crate) id: String,
-    /// The name of a series that has `keep` or `decimals`.
+    /// The name of the series. Its definition must set `keep` or `decimals`.
     pub(crate) series: String,
     /// The first day of the report in the site's local time, such as 2026-10-01. By default the report covers 90 days.
     #[arg(long, value_name = "DATE")]
@@ -199,7 +199,7 @@ pub(crate) struct ReportArgs {
     pub(crate) gap: Option<u64>,
 }
 
-/// When a site opens, and when it is closed.
+/// A site's opening date and temporary closure.
 #[derive(Args, Debug)]
 pub(crate) struct CalendarArgs {
     /// The local day on which the site opens, such as 2027-03-01; "" removes the date. Until that day, the site's

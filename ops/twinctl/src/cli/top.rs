@@ -108,7 +108,7 @@ pub(crate) enum Command {
     /// Show the device messages that a template or a twin could not accept.
     #[command(subcommand)]
     Messages(MessagesCommand),
-    /// List the twins that would fail to raise an alarm right now, and why; or enable coverage.
+    /// List the twins that would not raise an alarm now if something went wrong, and why; or enable coverage.
     Coverage(CoverageArgs),
     /// Temporarily suppress the alarm notifications of a twin or a site.
     #[command(subcommand)]
@@ -135,7 +135,7 @@ pub(crate) enum Command {
     /// Manage admin tokens.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Manage roles, which give people a scope in some sites.
+    /// Manage roles, which grant people permissions (a scope) in selected sites.
     #[command(subcommand)]
     Role(DefinitionCommand),
     /// Set up sign-in with an identity provider, or by e-mail.
@@ -148,7 +148,7 @@ pub(crate) enum Command {
     ///
     /// The link works once, expires after a minute, and grants the scope of the current token.
     Console,
-    /// Show changes and refused access from the audit logs of all nodes, newest first.
+    /// Show the audit logs of all nodes (changes and refused requests), newest first.
     Audit(AuditArgs),
     /// Reload the node's certificate files without closing open connections.
     ReloadCertificates,

@@ -132,7 +132,7 @@ pub(crate) struct PreconditionArgs {
     /// Write only if the twin's etag still matches; * matches any existing twin.
     #[arg(long, value_name = "ETAG")]
     pub(crate) if_match: Option<String>,
-    /// With *, write only if the twin or property does not exist yet.
+    /// With *, write only if the twin does not exist yet.
     #[arg(long, value_name = "ETAG", conflicts_with = "if_match")]
     pub(crate) if_none_match: Option<String>,
 }

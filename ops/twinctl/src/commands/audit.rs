@@ -47,7 +47,7 @@ struct AuditLogEntry {
     kind: String,
 }
 
-/// The start of a page.
+/// Where a page starts: before an entry number of one node's log, or at a cursor of the merged log.
 #[derive(Clone, PartialEq)]
 enum AuditPageStart {
     Before(u64),

@@ -173,7 +173,7 @@ fn receive(
     doing: &str,
 ) -> Result<CompletedBackup, BackupReceiveError> {
     let mut tee = TeeReader { from: body, to, bytes: 0, unwritten: None };
-    // Shown on a terminal only.
+    // The progress bar is drawn only if standard error is a terminal.
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let template = format!("{doing} {{bar:32}} {{bytes}}/{{total_bytes}} ({{bytes_per_sec}}, {{eta}} left)");
     bar.set_style(ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar()));
@@ -288,7 +288,8 @@ impl PartialBackupFile {
             |what: &Path, error: &io::Error| CommandError::Usage(format!("can't write {}: {error}", what.display()));
         DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| cannot(directory, &error))?;
         remove_abandoned(directory);
-        // Backups of several nodes may run at once, and processes in different containers may share a PID.
+        // Try successive numbers until a name is free: backups of several nodes may run at once, and processes in
+        // different containers may share a PID.
         for number in 0u32.. {
             let path = directory.join(format!(".{}-{number}{PART}", std::process::id()));
             let file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {

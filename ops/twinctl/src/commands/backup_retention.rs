@@ -1,11 +1,11 @@
-//! `twinctl backup --keep`: removes old backups, and the content files that no backup needs.
+//! `twinctl backup --keep`: prunes old backups, and the content files that no backup needs.
 //!
 //! An encrypted backup cannot be read here, so each backup has a list of its content files in the folder
 //! `content-lists`.
 //!
 //! **Invariant:** a backup writes its list, and then waits for all `.pruning` marker files to disappear, before it
-//! checks which content files are missing. A removal writes its marker before it reads the lists. So either the removal
-//! sees the list, or the backup sees which files were removed.
+//! checks which content files are missing. A pruning run writes its marker before it reads the lists. So either the
+//! pruning run sees the list, or the backup sees which files were removed.
 
 use std::collections::BTreeSet;
 use std::io::BufReader;
@@ -35,7 +35,8 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Protects a backup's content files from removal: writes their list, and waits for removals that are in progress.
+/// Protects a backup's content files from pruning: writes the list of these files, and waits for any pruning in
+/// progress to end.
 pub(super) fn reserve(
     target: &BackupLocation,
     backup: &str,
@@ -51,7 +52,8 @@ pub(super) fn reserve(
         while now() < until && folder.list()?.contains(&mark) {
             std::thread::sleep(MARK_POLL);
         }
-        // Ignore a failure: if the credentials lack delete permission, the marker is left for a later run.
+        // Remove the marker in case its pruning run died. Ignore a failure: if the credentials lack delete permission,
+        // the marker is left for a later run.
         drop(folder.child(&mark).remove());
     }
     Ok(())
@@ -88,7 +90,7 @@ pub(super) fn prune(
         .into_iter()
         .filter_map(|(name, manifest)| Some((manifest.filter(is_alike)?, name)))
         .filter(|(manifest, name)| name != own_name && *name == name_of(manifest))
-        // Concurrent commands must not remove each other's backups.
+        // Keep backups that are newer than this one, so that concurrent commands do not remove each other's backups.
         .filter(|(manifest, _)| manifest.created_at < own.created_at)
         .map(|(manifest, name)| (manifest.created_at, name))
         .collect();

@@ -33,7 +33,7 @@ pub(super) fn read_given(path: &str) -> Result<String, CommandError> {
     Ok(decode_text(&bytes).map_err(|error| unusable(path, error))?.into_owned())
 }
 
-/// Reads the bytes of a file or of standard input, in whatever encoding, up to `bytes_max`.
+/// Reads the raw bytes of a file or of standard input. Fails if there are more than `bytes_max`.
 pub(crate) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CommandError> {
     let given = InputReader::open(Path::new(path)).map_err(|error| unusable(path, error))?;
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! `twinctl cell`: the groups of nodes that store the twins of sites.
+//! `twinctl cell`: lists, adds, recovers and deletes cells, the groups of nodes that store the twins of sites.
 
 use serde_json::json;
 use twin_api::cluster::{Cell, Cells};

@@ -1,4 +1,4 @@
-//! `twinctl console`: a link that signs a browser in.
+//! `twinctl console`: prints a single-use link that signs a browser in to the console.
 
 use serde_json::json;
 use twin_api::console::ConsoleCode;

@@ -1,4 +1,4 @@
-//! `twinctl content`.
+//! `twinctl content`: uploads, downloads, lists and deletes content files.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -39,7 +39,8 @@ pub(super) fn list(client: &Client) -> Result<Vec<(ContentId, u64)>, CommandErro
 /// Copies the contents that the target lacks. Runs after the backup, so it sees every content that has a row in the
 /// backup.
 ///
-/// A content that cannot be copied does not stop the others, but fails the command.
+/// If a content cannot be copied, the command fails. The remaining contents are still copied, unless the node is
+/// unreachable.
 pub(super) fn back_up(
     client: &Client,
     command: &BackupArgs,

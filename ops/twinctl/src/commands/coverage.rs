@@ -1,4 +1,4 @@
-//! `twinctl coverage`.
+//! `twinctl coverage`: shows the sites' lapses, and enables coverage.
 
 use indicatif::ProgressBar;
 use serde_json::json;

@@ -37,7 +37,8 @@ pub(super) fn devices(
     }
 }
 
-/// Sends a change in one request, so that the node applies all of it or nothing.
+/// Sends all additions and removals in one request, so that the node applies them atomically. A node of an earlier
+/// release receives long lists in several requests.
 fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DevicesChanged, CommandError> {
     let post = || Request::new(Method::POST, path.clone());
     if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {

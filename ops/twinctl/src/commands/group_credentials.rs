@@ -1,4 +1,4 @@
-//! `twinctl azure group`: group keys and CAs that admit MQTT devices.
+//! `twinctl azure group`: stores, lists and deletes the group keys and CAs that admit MQTT devices.
 
 use std::path::Path;
 

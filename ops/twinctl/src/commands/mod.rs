@@ -153,7 +153,7 @@ fn device(client: &Client, output: ResultPrinter, command: DeviceCommand) -> Res
     match (command.verb, command.register) {
         (Some(DeviceVerb::Release { ids, all }), _) => release::run(client, output, ids, all),
         (Some(DeviceVerb::Swap(command)), _) => swap::run(client, output, command),
-        // Otherwise `twinctl device list` would register a device named "list".
+        // Refuse an id that is a verb, so that `twinctl device list` does not register a device named "list".
         (None, Some(DeviceArgs { id, .. })) if is_verb(&id) => Err(CommandError::Usage(format!(
             "devices are twins, so use `twinctl twin {id}`; to register a device with this id, use `twinctl device put {id}`"
         ))),

@@ -1,4 +1,5 @@
-//! `twinctl node`: the nodes of the cluster and their Raft groups.
+//! `twinctl node`: lists, invites, drains, resumes and removes the cluster's nodes, checks whether a node is safe to
+//! restart, and chooses the active node.
 
 use std::path::Path;
 use std::time::Duration;
@@ -116,7 +117,7 @@ fn prefer(client: &Client, output: ResultPrinter, name: &str) -> Result<(), Comm
     ))
 }
 
-/// Makes a join token.
+/// Creates a join token, and writes it to `out`. Does nothing if `newcomer` is already a member.
 fn invite(
     client: &Client,
     output: ResultPrinter,
@@ -298,7 +299,8 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     }
 }
 
-/// A table of each node's cells. `None` if the cluster has only one cell, or cannot list them.
+/// Renders a table of each node's cells. Returns `None` if the cluster has only one cell or fewer than three nodes, or
+/// if the cells cannot be listed.
 fn cells_of_nodes(client: &Client, listed: &ClusterListing) -> Option<String> {
     if listed.is_copy || listed.nodes.len() < 3 {
         return None;

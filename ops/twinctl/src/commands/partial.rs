@@ -26,7 +26,7 @@ impl PartialList {
         Self { is_allowed, reported: BTreeSet::new() }
     }
 
-    /// Adds the query parameter, if the list may be partial.
+    /// Adds `partial=true` to the path's query, if the list may be partial.
     pub(super) fn path(&self, path: ApiPath) -> ApiPath {
         path.query_if("partial", self.is_allowed.then_some("true"))
     }

@@ -1,4 +1,4 @@
-//! `twinctl messages`.
+//! `twinctl messages`: shows the unknown or unreadable messages of a template or a twin.
 
 use twin_api::automation::{MessageProblems, TwinMapping};
 use twin_client::ApiPath;

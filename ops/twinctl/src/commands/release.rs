@@ -1,4 +1,4 @@
-//! `twinctl device release`.
+//! `twinctl device release`: releases devices that are held after a restore.
 
 use indicatif::ProgressBar;
 use serde_json::{Value, json};

@@ -93,7 +93,7 @@ pub(super) fn forward(
     let cannot_listen = |error: std::io::Error| CommandError::Usage(format!("can't listen on {listen}: {error}"));
     let listener = TcpListener::bind(listen).map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
-    // Open a test tunnel, so that a wrong token, name or target fails the command now, instead of each connection.
+    // Open a test tunnel, so that a wrong token, name or target is reported once at startup, not for each connection.
     drop(open()?);
 
     if output.json {

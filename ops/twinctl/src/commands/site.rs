@@ -1,4 +1,4 @@
-//! `twinctl site`: sites, and the state of their gateways.
+//! `twinctl site`: creates, updates and deletes sites, and shows them with the state of their gateways.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Reports the devices whose alarms a site's future opening day or closure would silence.
+//! Builds a site's calendar from the flags of `twinctl site put`, and reports the devices whose alarms a future opening
+//! day or a closure would silence.
 
 use serde_json::{Value, json};
 use twin_api::sites::SiteCalendar;

@@ -21,7 +21,8 @@ struct Summary {
     sites: Vec<SiteHealth>,
 }
 
-/// Reads the health of one site, or of all sites in available cells. Returns `None` if the node does not provide it.
+/// Reads the health of one site, or of all sites in available cells. Returns `None` if the request fails or its
+/// response cannot be parsed.
 pub(super) fn read(client: &Client, site: Option<&str>) -> Option<Vec<SiteHealth>> {
     let path = ApiPath::new("sites:summary");
     let path = if let Some(site) = site { path.query("site", site) } else { path.query("partial", "true") };

@@ -117,7 +117,7 @@ fn moved(client: &Client, path: &ApiPath) -> Result<SuccessResponse, CommandErro
     }
 }
 
-/// Moves all sites out of a cell, one after the other.
+/// Moves all sites except `default` out of a cell, one after the other.
 fn empty(
     client: &Client,
     output: ResultPrinter,

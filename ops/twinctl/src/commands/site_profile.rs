@@ -1,4 +1,4 @@
-//! The tags, the time zone and the calendar of a site.
+//! Sets, previews and formats a site's tags, time zone and calendar.
 
 use serde_json::{Map, Value, json};
 use twin_api::sites::{Site, SiteCalendar};
@@ -34,8 +34,9 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>, calendar: Calenda
     Ok(body)
 }
 
-/// Previews how the time zone in `body` affects reports, and how the tags in `body` affect coverage. A new site has no
-/// twins, so its coverage audit is skipped, which keeps scripts that create many sites fast.
+/// Previews the effects of `body`: of its time zone on reports, of its calendar on notifications, and of its tags on
+/// coverage. A new site has no twins, so its coverage audit is skipped, which keeps scripts that create many sites
+/// fast.
 pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &Value) -> Result<(), CommandError> {
     if let Some(zone) = body["timeZone"].as_str()
         && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))

@@ -1,4 +1,4 @@
-//! `twinctl site report`.
+//! `twinctl site report`: prints a site's report for one series.
 
 use twin_client::ApiPath;
 
@@ -17,10 +17,11 @@ pub(super) fn run(client: &Client, output: ResultPrinter, args: &ReportArgs) -> 
     if output.json { output.document(&report) } else { output::csv(&report) }
 }
 
-/// Warns that deleting a site also deletes the record behind its reports, and asks for confirmation at a terminal.
+/// Warns that deleting a site also deletes the readings, alarms and notes that its reports are built from, and asks for
+/// confirmation at a terminal.
 pub(super) fn warn_of_deletion(client: &Client, output: ResultPrinter, site: &str) -> Result<(), CommandError> {
     let reports: serde_json::Value = match client.get(ApiPath::new("sites").segment(site)?.segment("reports")?) {
-        // The site is missing or is being deleted, or the node has no reports.
+        // The site does not exist or is being deleted, or the node's release does not support reports.
         Err(CommandError::Refused(problem)) if problem.status < 500 && problem.status != 429 => return Ok(()),
         response => response?.read()?,
     };

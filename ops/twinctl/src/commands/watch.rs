@@ -1,4 +1,4 @@
-//! Following an event stream across reconnects.
+//! Follows an event stream across reconnects, and prints its events.
 
 use serde_json::json;
 use serde_json::value::RawValue;

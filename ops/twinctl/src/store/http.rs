@@ -20,7 +20,7 @@ use ureq::{Agent, Body, Proxy};
 use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, CONNECT_TIMEOUT, STORE_ANSWER_BYTES_MAX, STORE_ANSWER_TIMEOUT, STORE_SILENCE_MAX};
 
-/// Creates HTTP clients that share one agent.
+/// Creates HTTP clients that share one `ureq` agent, and thus one connection pool.
 #[derive(Clone, Debug)]
 pub(super) struct StoreHttpConnector {
     agent: Agent,
@@ -28,8 +28,8 @@ pub(super) struct StoreHttpConnector {
 }
 
 impl StoreHttpConnector {
-    /// Trusts the certificates of the file that `AWS_CA_BUNDLE` or `SSL_CERT_FILE` names, or else those that the system
-    /// trusts.
+    /// Creates a connector that trusts the certificates in the file named by `AWS_CA_BUNDLE` or `SSL_CERT_FILE`, or
+    /// else the system's certificates.
     pub(super) fn new(needs_tls: bool) -> Result<Self, CommandError> {
         let roots = if needs_tls { roots()? } else { Vec::new() };
         let agent = config(trusting(&roots))

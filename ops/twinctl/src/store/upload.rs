@@ -69,7 +69,7 @@ impl ObjectUpload {
         Ok(())
     }
 
-    /// Completes the object once all bytes are written and verified. Returns its location.
+    /// Completes the object, and returns its location. The caller must have written and verified all bytes.
     pub(crate) fn finish(mut self) -> Result<ObjectStoreLocation, CommandError> {
         let at = self.at();
         self.try_finish(&at).map_err(|error| self.failure(&at, error))?;

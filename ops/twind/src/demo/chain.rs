@@ -61,7 +61,7 @@ impl Chain {
             (1..self.stores).partition(|index| self.scene_of(*index) == Scene::Healthy);
         let troubled = self.start_branches(&troubled, &stop).await;
 
-        // A setup mostly waits for the distant node in Frankfurt, so run three setups concurrently.
+        // Setting up a store mostly waits for the distant node in Frankfurt, so set up three stores concurrently.
         let (one_half, other_half) = healthy.split_at(healthy.len() / 2);
         let (_, one_half, other_half) = tokio::join!(
             self.retry(&stop, Self::set_up_main_store),

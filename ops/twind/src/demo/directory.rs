@@ -38,7 +38,7 @@ impl DemoDataDir {
         &self.path
     }
 
-    /// Credentials and outboxes of the store's gateways.
+    /// The directory that holds the credentials and outboxes of the main store's gateways.
     pub(crate) fn gateways(&self) -> PathBuf {
         self.path.join("gateways")
     }

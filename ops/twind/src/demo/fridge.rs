@@ -22,7 +22,7 @@ const FRIDGE_CODE: &str = "function turn({ reported, state }) {
   if (warm !== state) return { state: warm, send: [{ to: 'store', name: 'warm', payload: warm }] };
 }";
 const STORE_CODE: &str = include_str!("../../../../docs/behaviours/store.js");
-/// The warm fridge.
+/// The twin id of the fridge that gets warm.
 const FRIDGE: &str = "fridge-0001";
 const OPEN_DOOR_CELSIUS: f64 = 9.4;
 /// Degrees Celsius per second by which the fridge cools once its door is closed.

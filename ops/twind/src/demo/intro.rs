@@ -32,7 +32,7 @@ pub(crate) struct DemoIntro<'a> {
     pub(crate) devices: usize,
     /// Number of nodes. With several, the demo kills the leader once, and again whenever `k` is pressed.
     pub(crate) nodes: usize,
-    /// Whether the default port was taken.
+    /// Whether the default REST port was in use, so that the demo chose another port.
     pub(crate) other_port: bool,
     /// Whether the REST API uses TLS, as it does on non-loopback addresses. curl then needs the CA.
     pub(crate) tls: bool,

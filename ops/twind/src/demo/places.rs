@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 struct MultiZoneCluster {
     processes: Vec<ChildProcess>,
     rest: Client,
-    /// Addresses for gateways, with commas between them.
+    /// The comma-separated addresses that gateways connect to.
     quic: String,
     _wires: Distance,
 }

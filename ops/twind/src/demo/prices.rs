@@ -20,7 +20,7 @@ pub(crate) const COFFEE_LABEL: &str = "label-0001";
 const COFFEE_PRICES: [f64; 2] = [4.99, 6.49];
 /// Interval between price changes.
 const PRICE_EVERY: Duration = Duration::from_millis(500);
-/// One change in this many reprices a whole shelf.
+/// Number of price changes per repricing of a whole shelf.
 const OFFER_EVERY: u64 = 20;
 /// Number of labels on a shelf.
 const SHELF_LABELS: usize = 40;

@@ -39,7 +39,7 @@ pub(crate) async fn observe<T: Send + 'static>(
     }
 }
 
-/// Waits for this long.
+/// Sleeps for `duration`.
 pub(crate) async fn pause(duration: Duration) {
     sleep_until(Instant::now() + duration).await;
 }

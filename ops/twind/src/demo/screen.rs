@@ -59,7 +59,7 @@ impl DemoTerminal {
         self.live.is_some()
     }
 
-    /// For how long the demo has run.
+    /// Returns the demo's uptime.
     pub(crate) fn up(&self) -> Duration {
         self.begun.elapsed()
     }
@@ -74,7 +74,7 @@ impl DemoTerminal {
         }
     }
 
-    /// Writes a line of the story, with its time.
+    /// Writes a line that narrates a scene, prefixed with the demo's uptime.
     pub(crate) fn tell(&self, line: &str) {
         self.write(&format!("  {} {line}\n", self.paint.dim(&status::clock_text(self.up()))));
     }

@@ -38,7 +38,7 @@ pub(crate) struct MainStore {
     pub(crate) credentials: Vec<Credentials>,
     /// A sign-in link for the store's manager.
     pub(crate) manager_link: Option<String>,
-    /// Whether no earlier run has finished setting up the store.
+    /// True unless an earlier run has finished setting up the store.
     pub(crate) is_new: bool,
     /// Whether the warm fridge's alarm is open from an earlier run.
     pub(crate) had_alarm: bool,
@@ -59,8 +59,8 @@ impl Setup {
         fridge::define_behaviours(rest).context("failed to create the fridge behaviours")?;
         mail::define(rest, &self.mailbox, &self.http_url).context("failed to create the store manager")?;
 
-        // The last step of the chain's setup sets the gateways' titles, so a title means that an earlier run finished
-        // the setup. The labels then keep their prices.
+        // Setting the gateways' titles is the last step of the main store's setup (in `chain`), so a title means that
+        // an earlier run finished that setup. The labels then keep their prices.
         let is_new = site.gateways.iter().all(|gateway| gateway.title.is_none());
         let is_in_scene = |twin: &Value| twin["id"] == COFFEE_LABEL || twin["tags"]["kind"] == "fridge";
         let (in_scenes, other_twins): (Vec<_>, _) =

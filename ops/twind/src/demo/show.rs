@@ -38,7 +38,7 @@ const FRAME: Duration = Duration::from_millis(470);
 /// How long a setup request is retried, for example while a node does not know of a new cell yet.
 const SETUP_RETRY_FOR: Duration = Duration::from_secs(10);
 
-/// Runs the demo until Ctrl-C, SIGTERM or its time is over.
+/// Runs the demo until it receives a termination signal, or the time given by `--seconds` has passed.
 pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let mut stop = DemoStopSignals::listen(args.seconds)?;
     if args.places {

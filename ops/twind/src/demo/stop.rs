@@ -34,7 +34,7 @@ impl DemoStopSignals {
         self.timer = self.seconds.map(|seconds| Box::pin(tokio::time::sleep_until(after(seconds))));
     }
 
-    /// Resolves when the demo is to end.
+    /// Resolves when a stop signal arrives or the time limit expires.
     pub(crate) async fn wanted(&mut self) {
         let timer = async {
             match self.timer.as_mut() {

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use super::schedule::Injection;
 use super::{impatience, machines, network, operator};
 
-/// A kind of fault. Each fault affects a node or a box, and ends by itself.
+/// A kind of fault. Most faults affect a node or a box, and each ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
     /// Packets are lost, duplicated and reordered.

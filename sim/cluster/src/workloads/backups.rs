@@ -1,6 +1,6 @@
-//! Takes backups under load. **A restored backup is complete**, and passes the checks that the other workloads have
-//! registered. The last backup is restored in place of the cluster, and **devices and boxes continue against the
-//! restored node**.
+//! Takes backups under load, and checks that **a restored backup is complete** and passes the checks that the other
+//! workloads have registered. Finally, restores one backup in place of the cluster, and checks that **devices and boxes
+//! keep working with the restored node**.
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -58,7 +58,7 @@ pub fn start_gateway(world: &'static World, store: &str, name: &str, devices: &'
     });
 }
 
-/// Adds a box that calls a counter through the SDK, until the first load phase ends.
+/// Adds a box that calls a counter behaviour through the SDK, until the first load phase ends.
 pub(super) fn start_till(world: &'static World, store: &str, counter: &'static CalledCounter) {
     static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 

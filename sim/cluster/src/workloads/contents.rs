@@ -1,5 +1,5 @@
-//! Uploads content, and has a screen device show the latest upload. **An acknowledged upload survives, and a device
-//! gets the right bytes.**
+//! Uploads content, and has a screen device show the latest upload. Checks that **an acknowledged upload survives, and
+//! a device gets the right bytes.**
 
 use std::fmt::Write as _;
 

@@ -86,7 +86,7 @@ pub(super) fn compare_replicas(world: &World) {
     count_duplicates(world);
 }
 
-/// Runs `twinctl doctor`, whose findings go to the log.
+/// Checks that `twinctl doctor` eventually passes. Its findings go to the log.
 pub(super) fn ask_doctor(world: &World) {
     settle("the doctor finds nothing wrong", || {
         ensure!(world.twinctl(&["doctor"]), "its findings are in the log");

@@ -14,7 +14,7 @@ use crate::limits::RESTART_INTERVAL;
 /// A program's main function. The token is its stop signal.
 type Program = Arc<dyn Fn(&'static Machine, CancellationToken) -> anyhow::Result<()> + Send + Sync>;
 
-/// A node's server, or a store's box.
+/// A simulated machine: the server that runs a node, or a box in a store.
 pub struct Machine {
     /// The machine's host.
     pub host: Host,

@@ -73,7 +73,7 @@ impl Node {
     /// Invites a node to join through this one, in place of the node `replaced` if that is given.
     pub(crate) fn invite(&self, office: &Office, replaced: Option<&str>) -> JoinOptions {
         let body = replaced.map_or(json!({}), |name| json!({ "replace": name }));
-        // Retried, because a node counts as lost only after a few seconds without contact.
+        // Retry, because a node can be replaced only once it counts as lost, which takes a few seconds without contact.
         let token = text(&retry("inviting a node", || office.attempt("POST", "nodes:invite", body.clone()))["token"])
             .to_owned();
         JoinOptions { at: self.peer_address(), token }

@@ -19,11 +19,12 @@ use super::{Machine, Node, health};
 use crate::plan::Plan;
 use crate::run::expect_progress;
 
-/// A running cluster. Its clients run on the main host, which has no faults and the exact time.
+/// A running cluster. Its clients run on the main host, whose clock is exact and whose only fault is a reset of its TCP
+/// connections.
 pub struct World {
     /// The plan from which the world was built.
     pub plan: Plan,
-    /// The back office.
+    /// The REST client that acts as the back office.
     pub office: Office,
     pub(crate) testbed: &'static Testbed,
     token: String,
@@ -136,7 +137,7 @@ impl World {
         retry("finding the leader", || self.leader_of("first").context("no node names a leader"))
     }
 
-    /// Asks one node for the index of a cell's leader.
+    /// Returns the index of a cell's leader, as one node reports it, or `None` if no leader is found.
     pub(crate) fn leader_of(&self, cell: &str) -> Option<usize> {
         let cells = self.office.attempt("GET", "cells", Value::Null).ok()?;
         let leader = &items(&cells["cells"]).iter().find(|listed| listed["name"] == cell)?["leader"];

@@ -24,7 +24,7 @@ fn borrow(fd: RawFd) -> ManuallyDrop<File> {
     ManuallyDrop::new(unsafe { File::from_raw_fd(fd) })
 }
 
-/// Returns the metadata of a regular file other than the simulation's output.
+/// Returns the file's metadata. `None` if `fd` is invalid, is a standard stream, or is not a regular file.
 fn metadata(fd: RawFd) -> Option<Metadata> {
     (fd > libc::STDERR_FILENO).then(|| borrow(fd).metadata().ok()).flatten().filter(Metadata::is_file)
 }
@@ -73,7 +73,8 @@ fn resize(fd: RawFd, length: u64, change: impl FnOnce() -> Checked<c_int>) -> Ch
     })
 }
 
-/// Makes all writes that preceded the call durable.
+/// Waits for the simulated sync time, then makes the file's earlier writes durable, unless the disk has a fault that
+/// prevents it.
 fn sync(fd: RawFd) -> Checked<c_int> {
     let last_write = with(|kernel| kernel.host().unsynced.count);
     let done = with(|kernel| {

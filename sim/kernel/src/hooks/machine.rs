@@ -37,7 +37,8 @@ fn sched_getaffinity(pid: pid_t, length: usize, set: *mut u8) -> c_int {
     0
 }
 
-/// Resolves the names of hosts. The C library builds the result from the numeric address, and later frees it.
+/// Resolves a simulated host's name to its address. The C library builds the result from the numeric address, and later
+/// frees it.
 #[intercept(!name.is_null())]
 fn getaddrinfo(
     name: *const c_char,

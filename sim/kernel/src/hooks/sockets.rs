@@ -115,7 +115,7 @@ fn setsockopt(fd: RawFd, level: c_int, name: c_int, value: *const u8, length: so
     Ok(0)
 }
 
-/// Reads a socket option. An option that was never set reads as zero, except that buffer sizes have defaults.
+/// Reads a socket option. An option that was never set reads as zero, except for `SO_ERROR` and the buffer sizes.
 #[intercept(is_socket(fd))]
 fn getsockopt(fd: RawFd, level: c_int, name: c_int, value: *mut u8, length: *mut socklen_t) -> Checked<c_int> {
     let stored = with_socket(fd, |kernel, id| {

@@ -16,7 +16,7 @@ pub(super) struct Watcher {
 }
 
 impl Network {
-    /// Returns the socket's `EPOLL` flags, which equal those of `poll`.
+    /// Returns the socket's readiness as `EPOLL*` flags, which have the same values as the `POLL*` flags.
     pub(crate) fn readiness(&self, id: SocketId) -> i32 {
         let readable_if = |has_input| if has_input { EPOLLIN } else { 0 };
         let socket = &self.sockets[id];

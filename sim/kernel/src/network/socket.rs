@@ -65,7 +65,7 @@ impl Socket {
         self.int_option(libc::SOL_SOCKET, name).map_or(STREAM_BUFFER_BYTES, |bytes| 2 * bytes.max(1024) as usize)
     }
 
-    /// The value of `SO_SNDTIMEO` or `SO_RCVTIMEO`, in nanoseconds.
+    /// The value of `SO_SNDTIMEO` or `SO_RCVTIMEO`, in nanoseconds. `None` if the option is unset or zero.
     pub(crate) fn timeout(&self, name: c_int) -> Option<u64> {
         let timeval = self.options.get(&(libc::SOL_SOCKET, name))?;
         let seconds = u64::from_ne_bytes(*timeval.first_chunk()?);

@@ -1,4 +1,4 @@
-//! The data of TCP connections and Unix streams: bounded buffers, and stalls over cut links.
+//! Data transfer on TCP connections and Unix streams, with bounded buffers. A transfer stalls while its link is cut.
 
 use std::collections::VecDeque;
 
@@ -183,8 +183,8 @@ impl Network {
         }
     }
 
-    /// Schedules a retransmission for a stream whose link is cut. Fails the connection once it has stalled for
-    /// `TCP_USER_TIMEOUT`, or for the system's default timeout.
+    /// Schedules a retransmission for a stream whose link is cut, or whose peer's inbox is full. Fails the connection
+    /// once it has stalled for `TCP_USER_TIMEOUT`, or for the system's default timeout.
     fn stall(&mut self, id: SocketId) {
         let now = self.now;
         let user_timeout = self.sockets[id].int_option(libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT).filter(|ms| *ms > 0);

@@ -88,7 +88,7 @@ impl RecordingColumns {
         self.names[column].to_string()
     }
 
-    /// Is there an unnamed column? Such columns are skipped.
+    /// Returns true if any column is unnamed. Such columns are skipped.
     pub(crate) fn has_unnamed(&self) -> bool {
         self.names.iter().any(|name| is_unnamed(name))
     }
@@ -205,7 +205,7 @@ fn is_unnamed(name: &str) -> bool {
 }
 
 /// Parses a numeric cell. The value is a number, unless that would lose digits (leading zeros, or too many digits).
-/// Such cells are ids, such as card or article numbers, and stay strings.
+/// Such cells are ids, such as card or article numbers, and stay strings. Returns `None` if the cell is not numeric.
 fn value(cell: &str) -> Option<Value> {
     if is_padded(cell) { Some(Value::from(cell)) } else { unpadded(cell) }
 }

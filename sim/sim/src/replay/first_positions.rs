@@ -2,7 +2,7 @@
 //! rows.
 //!
 //! The outbox stores a new position only with the next report, so the upgraded positions are kept in a separate file.
-//! Without it, another recording with the same first row would be mistaken for the reported recording.
+//! Without the hash, another recording with the same first row would be mistaken for the reported recording.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -15,7 +15,7 @@ pub(super) enum ColumnKind {
     Numbers(DecimalSeparator),
 }
 
-/// Evidence of the kinds of a recording's columns, gathered row by row.
+/// Statistics of each column of a recording, gathered row by row to infer the column's kind.
 #[derive(Debug)]
 pub(super) struct ColumnKindEvidence(Vec<ColumnCellStats>);
 

@@ -13,7 +13,7 @@ use super::rate::Rate;
 /// The options of a replay, including the node to report to, the gateway's credentials and the report rate.
 #[derive(Clone)]
 pub struct ReplayOptions {
-    /// The node, as `host:port`.
+    /// The node's address as `host:port`, or a comma-separated list of addresses for a cluster.
     pub cluster: String,
     /// The credentials of the reporting gateway.
     pub credentials: Credentials,

@@ -39,8 +39,8 @@ impl RowOrderDetector {
         self.month_first.add(if has_year_first { day_first } else { moment(time, false) });
     }
 
-    /// Are the rows in descending time order? A few ascending steps are tolerated, such as the repeated hour at the end
-    /// of daylight saving time.
+    /// Returns true if the rows are in descending time order. A few ascending steps are tolerated, such as the repeated
+    /// hour at the end of daylight saving time.
     pub(super) fn is_newest_first(&self) -> bool {
         let unread = self.day_first.unread.min(self.month_first.unread);
         let mut ways = [&self.day_first, &self.month_first].into_iter().filter(|steps| steps.unread == unread);

@@ -108,7 +108,7 @@ impl Recording {
         self.skipped
     }
 
-    /// Is there an unnamed column? Such columns are skipped.
+    /// Returns true if any column is unnamed. Such columns are skipped.
     pub fn has_unnamed_column(&self) -> bool {
         self.has_unnamed_column
     }

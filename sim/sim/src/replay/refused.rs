@@ -30,8 +30,9 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// Collects the dead letters of these recordings, both those in the outbox and those discarded. Letters of other
-    /// recordings do not count, even for the same devices.
+    /// Counts the refused rows of these recordings from their dead letters, whether in the outbox, discarded or
+    /// dropped. Letters of other recordings do not count, even for the same devices. Returns `None` if no row was
+    /// refused.
     pub(super) fn of(
         gateway: &Gateway,
         sources: &[ReplaySource],

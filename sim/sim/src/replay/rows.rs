@@ -85,7 +85,7 @@ impl Rows {
         self.first_mark
     }
 
-    /// Is there an unnamed column? Such columns are skipped.
+    /// Returns true if any column is unnamed. Such columns are skipped.
     pub(super) fn has_unnamed_column(&self) -> bool {
         self.columns.has_unnamed()
     }

@@ -53,7 +53,8 @@ impl Replay {
         self.recordings.iter().map(Recording::rows).sum()
     }
 
-    /// Describes the parts of the recordings that will not be reported, with one line per kind of omission.
+    /// Describes the parts of the recordings that will not be reported, with one line per kind of omission, and adds a
+    /// line for each renamed column.
     pub fn left_out(&self) -> Vec<String> {
         let of = |is_it: fn(&Recording) -> bool| {
             let mut files = self.recordings.iter().filter(|recording| is_it(recording)).map(Recording::path);

@@ -79,7 +79,7 @@ impl DeadLetterSpans {
         state_file::write(folder, FILE, &bytes).map_err(failed)
     }
 
-    /// Must a span be opened for this recording before any of its rows is reported?
+    /// Returns true if a span must be opened for this recording before any of its rows is reported.
     pub(super) fn wants(&self, begin: RecordingStartState<'_>) -> bool {
         let done = begin.done.unwrap_or(0);
         if done >= begin.rows {

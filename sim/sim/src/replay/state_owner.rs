@@ -80,7 +80,7 @@ struct StateFolderOwner {
 /// The format version that this release writes.
 const VERSION: u32 = 2;
 
-/// Is this the state folder of a replay?
+/// Returns true if `folder` is the state folder of a CSV replay.
 pub(crate) fn is_replays(folder: &Path) -> bool {
     folder.join(NOTE).exists()
 }

@@ -12,7 +12,8 @@ pub(super) fn reads_like(before: &str, time: &str) -> bool {
         && has_words(time) <= has_words(before)
 }
 
-/// Is the first row a totals row? It has no previous row, so it is compared with the second.
+/// Returns true if the first row's timestamp cell suggests a totals row. The first row has no predecessor, so it is
+/// compared with the second row.
 pub(super) fn is_total_before(first: &str, second: &str) -> bool {
     is_empty(first) && !is_empty(second) || has_digits(second) && !has_digits(first)
 }
@@ -45,8 +46,8 @@ fn has_digits(time: &str) -> bool {
     time.contains(is_digit)
 }
 
-/// Does the text have words that do not belong in a timestamp? English month and day names do belong, as do short words
-/// such as AM and time zones.
+/// Returns true if the text has words that do not belong in a timestamp. English month and day names are allowed, as
+/// are short words such as AM and time zone abbreviations.
 fn has_words(time: &str) -> bool {
     const NAMES: [&str; 19] = [
         "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec", "mon", "tue", "wed", "thu",

@@ -1,4 +1,4 @@
-//! A simulated device: plain data, with randomness and time injected.
+//! A simulated device. It does no I/O: the caller supplies the time and the random number generator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -189,7 +189,7 @@ impl SimulatedDevice {
         self.thinking.take().map(|(_, verdict)| verdict)
     }
 
-    /// Handles the method call that asks the device to blink.
+    /// Handles the method call that asks the device to blink. Returns the response's status code and payload.
     pub(crate) fn blink(&self) -> (u16, Value) {
         match self.kind {
             Kind::Sensor | Kind::Fridge => {

@@ -12,7 +12,7 @@ use super::layout::IdPrefix;
 /// The options of a simulated store. The caller prepares the site, the gateways and their credentials.
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// The node, as `host:port`.
+    /// The node's address as `host:port`, or a comma-separated list of addresses for a cluster.
     pub node: String,
     /// The credentials of each gateway, all for one site. Each outbox is in a folder named after its gateway.
     pub gateways: Vec<Credentials>,

@@ -16,7 +16,8 @@ pub async fn leader(cells: &[CellHandle], may: impl Fn(usize) -> bool) -> usize 
     until("a node leads the cell", leads).await
 }
 
-/// Puts a twin through the cell's current leader, retrying until the write succeeds.
+/// Puts a twin whose desired property `v` is `number`, through the cell's current leader. Retries until the write
+/// succeeds. Only nodes whose index satisfies `may` are used.
 pub async fn put(cells: &[CellHandle], may: impl Fn(usize) -> bool, (id, site): (&str, &SiteId), number: i64) {
     let desired = twin_core::json::parse(format!("{{\"v\":{number}}}").as_bytes(), "desired").unwrap();
     let begun = std::time::Instant::now();

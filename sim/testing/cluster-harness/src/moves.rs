@@ -110,7 +110,7 @@ impl Cells {
         }
     }
 
-    /// Sets a twin's desired property `v` to `value`.
+    /// Puts a twin in `site`, with `value` as its only desired property, `v`.
     pub async fn set(&self, site: &SiteId, id: &str, value: i64) {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
         let put = || TwinCommand::Put {

@@ -294,7 +294,7 @@ pub async fn prefer(nodes: &[Member], at: usize) {
 pub struct Three {
     /// The nodes `n1` to `n3`.
     pub nodes: Vec<Member>,
-    /// The roster that each node received when it joined.
+    /// The roster that each node received when it joined; `None` for the founder, `n1`.
     pub joined: Vec<Option<JoinedCluster>>,
     /// The network between the nodes.
     pub wires: TestNetwork,

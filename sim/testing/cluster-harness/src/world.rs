@@ -130,7 +130,7 @@ pub(crate) fn content_settings(directory: &std::path::Path) -> ContentSettings {
 }
 
 async fn start(storage: StorageOptions, options: ClusterOptions, content: ContentSettings) -> CellHandle {
-    // `RUST_LOG=twin_cluster=debug` shows what a failing test did; without it nothing is printed.
+    // `RUST_LOG=twin_cluster=debug` shows what a failing test did; without `RUST_LOG`, only errors are logged.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let storage = Storage::open(storage).unwrap();
@@ -163,7 +163,7 @@ pub fn document(answer: Result<CommandAnswer, Refusal>) -> TwinDocument {
     }
 }
 
-/// A gateway of the default site.
+/// Builds the `MessageSender` of the named gateway in the default site.
 pub fn sender(gateway: &str) -> MessageSender {
     MessageSender {
         gateway: GatewayId { site: SiteId::default_site(), name: GatewayName::new(gateway).unwrap() },

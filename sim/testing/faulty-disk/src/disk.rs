@@ -124,12 +124,12 @@ impl FaultyDisk {
         self.0.lock().free_pages = bytes.map(|bytes| bytes / PAGE_BYTES as u64);
     }
 
-    /// Sets the latency of each subsequent write and sync.
+    /// Sets the latency of each subsequent write, sync, resize and `put_in_place` call.
     pub fn be_slow(&self, slow: Duration) {
         self.0.lock().slow = slow;
     }
 
-    /// Blocks all further writes and syncs until `go_on` is called.
+    /// Blocks all further writes, syncs, resizes and `put_in_place` calls until `go_on` is called.
     pub fn hold(&self) {
         self.0.lock().held = true;
     }

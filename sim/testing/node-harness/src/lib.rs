@@ -6,9 +6,9 @@
 //!
 //! Functions that benchmarks use return errors. The others panic, which fails the test.
 //!
-//! The test's attribute determines whether its nodes run on the real system or in a simulation. Both modes are needed,
-//! because a test that also runs `twinctl` or an earlier release cannot be simulated. They share this harness to avoid
-//! duplication.
+//! A test marked `#[twin_sim_kernel::test]` runs its nodes in a simulation, and other tests run them on the real
+//! system. Both modes are needed, because a test that also runs `twinctl` or an earlier release cannot be simulated.
+//! They share this harness to avoid duplication.
 
 pub mod http;
 mod node;

@@ -25,14 +25,14 @@ pub enum Probe {
     Working,
     /// Sends nothing, but stays connected.
     Dead,
-    /// Sends only its battery level.
+    /// Omits the temperature from its readings. A polled device sends nothing instead.
     Omitting,
     /// Sends text in place of the temperature.
     Garbling,
     /// Sends an error code in place of the temperature.
     Shorted,
-    /// If readings are posted, resends the last cold reading after each new reading. If they go through an agent, the
-    /// agent stops serving the device instead.
+    /// If readings are posted, resends the last normal reading after each reading that is beyond a limit. If readings
+    /// go through an agent, the agent stops serving the device instead.
     Odd,
 }
 

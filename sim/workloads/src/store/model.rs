@@ -44,8 +44,8 @@ impl Violation {
     }
 }
 
-/// Records a check of each law for one twin's round, along with `violations`. `round` describes the round for failure
-/// messages.
+/// Records one check of each law for one twin's round, and records each of `violations`. `round` describes the round
+/// for failure messages.
 pub(super) fn check_laws(twin: &str, violations: &[(Violation, String)], round: impl Fn() -> String) {
     for (violation, detail) in violations {
         check(violation.law(), false, || format!("{twin}: {detail}; {}", round()));

@@ -46,7 +46,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates the definitions and the twins, and waits until each box could work offline.
+    /// Creates the definitions and the twins, and waits until each box has saved the twins, rules and filter that it
+    /// needs to work offline.
     pub fn open(testbed: &'static Testbed, site: &str, boxes: Vec<&'static StoreBox>) -> &'static Mutex<Self> {
         let office = &testbed.office;
         office.must("PATCH", &format!("sites/{site}/edit-policy"), json!({"editable": ["/fan", "/price"]}));

@@ -157,7 +157,7 @@ pub fn aws_session(sha256: &[u8; 32], client_id: &str) -> Bytes {
     [&aws_sessions_of(sha256), client_id.as_bytes()].concat().into()
 }
 
-/// Prefix of the keys of all sessions.
+/// Prefix of the keys of all AWS clients' sessions.
 pub fn aws_sessions() -> Bytes {
     Bytes::from_static(&[EVENTS_GONE, AWS_SESSION])
 }

@@ -75,7 +75,7 @@ macro_rules! families {
 }
 
 families! {
-    /// A twin's reported properties, see [`twin_hot`]. This is the only row that a report writes.
+    /// A twin's reported properties, see [`twin_hot`]. A report normally writes only this row.
     TwinHot = 1, "twin_hot";
     /// Tags, versions and bookkeeping of a twin, see [`twin_head`].
     TwinHead = 2, "twin_head";
@@ -130,7 +130,7 @@ impl Family {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// Whether backups include the row with this key, and recoveries keep it.
+    /// Whether backups include the row with this key, and recoveries keep it. True for a key of an undeclared row type.
     pub fn is_backed_up(self, key: &[u8]) -> bool {
         RowType::of(self, key).map_or(true, |row_type| row_type.is_backed_up)
     }

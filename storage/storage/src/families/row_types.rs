@@ -38,7 +38,8 @@ pub struct RowType {
 pub enum RowOwner {
     /// A twin, whose id follows the prefix. The row moves with the twin's site, and is deleted with the twin.
     Twin,
-    /// A device, whose id follows the prefix. The row moves like a twin's, but outlives the twin.
+    /// A device, whose id follows the prefix. The row moves with the site of the device's twin, but is not deleted with
+    /// the twin.
     Device,
     /// A twin. The row is the twin's entry in the index of its site's twins.
     SiteIndex,
@@ -48,8 +49,8 @@ pub enum RowOwner {
     Cell,
     /// The whole cluster. Only the first cell's row is authoritative.
     Registry,
-    /// The cluster's placement of cells, sites and twin ids. These rows are rebuilt rather than copied by site moves,
-    /// and by the backups and recoveries of a cluster with several cells.
+    /// The cluster's placement of cells, sites and twin ids. Site moves rebuild these rows instead of copying them, and
+    /// so do backups and recoveries of a cluster with several cells.
     Placement,
 }
 
@@ -190,7 +191,7 @@ row_types! {
     EDIT_POLICY = Self::automation("EditPolicy", &[32], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::STORE_EDITS);
     /// A recent edit made on one of a site's boxes, or the counters of the site's edits.
     SITE_EDIT = Self::automation("SiteEdit", &[33], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::STORE_EDITS);
-    /// The rate at which a site receives contents.
+    /// The rate limit on the delivery of contents to a site.
     CONTENT_RATE = Self::automation("ContentRate", &[48], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CONTENT_RATES);
     /// A part of a behaviour's code.
     CODE = Self::automation("Code", &[14], RowOwner::Registry).needing(ClusterFeature::BEHAVIOURS);
@@ -301,7 +302,8 @@ impl RowType {
             .ok_or_else(|| KeyError::new(self.family, key, "the key contains no number"))
     }
 
-    /// The key prefix of a site's rows, for [`SiteLocator::Key`], or with a number for [`SiteLocator::NumberedKey`].
+    /// The key prefix of a site's rows. `number` is `None` for [`SiteLocator::Key`], and is required for
+    /// [`SiteLocator::NumberedKey`].
     pub fn site_prefix(&self, number: Option<u64>, site: &SiteId) -> Bytes {
         let number = number.map(u64::to_be_bytes);
         [self.prefix, number.as_ref().map_or(&[], |number| &number[..]), site.as_str().as_bytes(), &[0]].concat().into()

@@ -1,5 +1,5 @@
-//! A twin's hot row, the only row that a report writes. Holds the attachment, the reported section and the current
-//! gateway's high-water mark.
+//! A twin's hot row, normally the only row that a report writes. Holds the attachment, the reported section and the
+//! current gateway's high-water mark.
 //!
 //! Key: the twin id as text. Key format version 1.
 

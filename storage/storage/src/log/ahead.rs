@@ -29,7 +29,7 @@ impl ReadAhead {
         let known = self.0.take().filter(|ahead| ahead.range.start == range.start && ahead.range.end >= range.end);
         let (removals, next) = group.with_view(|view| {
             let wanted = view.on_disk(&(range.end..range.end.saturating_add(range.end.saturating_sub(range.start))));
-            // Do not prefetch after the lookup of a single entry, or if the next entries are in memory.
+            // Do not prefetch after the lookup of a single entry, or if the next entries are in memory or do not exist.
             let goes_on = range.end.saturating_sub(range.start) > 1 && wanted.start == range.end && !wanted.is_empty();
             (view.removals(), goes_on.then_some(wanted))
         });

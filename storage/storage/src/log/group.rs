@@ -353,7 +353,7 @@ impl LogView {
         self.last = if keep > self.first { last.max(self.purged) } else { self.purged };
     }
 
-    /// Forgets all entries up to `upto`.
+    /// Forgets all entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         self.removals += 1;
         while self.tail.front().is_some_and(|front| front.entry.log_id.index <= upto.index) {

@@ -32,7 +32,7 @@ pub(crate) struct LogThread {
     /// Each group's metadata, as of the last frame that was written.
     roots: BTreeMap<u32, LogMetadata>,
     groups: BTreeMap<u32, Arc<GroupLog>>,
-    /// Purges that wait for a checkpoint.
+    /// Each group's pending purge, which waits until a durable checkpoint covers its log id.
     purges: BTreeMap<u32, (Arc<GroupLog>, LogId)>,
     /// Whether the last round wrote entries. If so, a new committed id is expected shortly, and no command will wake
     /// the thread for it.
@@ -241,7 +241,7 @@ impl LogThread {
         }
     }
 
-    /// The groups' committed ids that are to be written.
+    /// Takes each group's committed id, if it has changed and its entry is durable.
     fn committed(&self) -> Vec<(u32, LogId)> {
         self.groups.iter().filter_map(|(number, group)| Some((*number, group.take_committed()?))).collect()
     }
@@ -280,7 +280,7 @@ impl LogThread {
                 LogCommand::Purge { group, upto } => {
                     let purge = self.purges.entry(group.number()).or_insert_with(|| (Arc::clone(group), *upto));
                     purge.1 = purge.1.max(*upto);
-                    // The purge must precede the entries that are appended after a snapshot.
+                    // Purge now, so that the purge is written before any entries that are appended after a snapshot.
                     self.purge()?;
                 }
                 LogCommand::Drop { group, .. } => self.forget(*group)?,

@@ -77,8 +77,8 @@ impl LogStore {
         self.group.bytes_of(range)
     }
 
-    /// Whether openraft's core is blocked until a vote or truncation becomes durable. All clones of this store share
-    /// the state.
+    /// Whether openraft's core is blocked until a vote or truncation becomes durable. All clones of this store return
+    /// the same result.
     pub fn is_waited_for(&self) -> bool {
         self.waited_for.load(Ordering::Relaxed) > 0
     }

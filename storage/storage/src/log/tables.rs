@@ -20,7 +20,7 @@ const MADE: (&str, u32) = ("made", 1);
 /// Maps [`STOPPED`] to the number of the journal's last durable frame. Created by the first shutdown. A release that
 /// does not know the table leaves the number unchanged, so the number remains a valid lower bound.
 const JOURNAL_DURABLE: TableDefinition<'static, &str, u64> = TableDefinition::new("journal_durable");
-/// Key of the table's only row.
+/// Key of the only row in `JOURNAL_DURABLE`.
 const STOPPED: &str = "stopped";
 
 const KIND_VOTE: u8 = 1;

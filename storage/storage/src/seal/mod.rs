@@ -3,8 +3,8 @@
 //! **Encrypted:** the values of all rows in `state.redb`, and all entries in `log.journal` (whose salts and encryption
 //! header are in `log.redb`).
 //!
-//! **Not encrypted:** row keys in `state.redb`, which are the ids of twins, sites and gateways; votes, and the log ids
-//! and memberships outside entries; sizes and counts.
+//! **Not encrypted:** row keys in `state.redb`, which contain identifiers such as the ids of twins, sites and gateways;
+//! votes, and the log ids and memberships outside entries; sizes and counts.
 //!
 //! Each value is bound to its location (file, family, group and key, or group and index), so it cannot be substituted
 //! for another. Replacing a value by an older one from the same location is not detected.

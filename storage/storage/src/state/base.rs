@@ -20,7 +20,7 @@ type PageGuard = AccessGuard<'static, &'static [u8]>;
 
 /// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that tables are opened once per
 /// checkpoint and not once per read. The view pins the pages of its checkpoint, so the file keeps at most one old
-/// generation of pages, except while a snapshot is being sent.
+/// generation of pages, except while a snapshot transfer or a backup holds an older view.
 ///
 /// **Invariant:** all reads of the file while the node runs go through this view, and the first unreadable or
 /// inconsistent page fails the storage. Otherwise a corrupt page could make a row look missing, and its twin would be

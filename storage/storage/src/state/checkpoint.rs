@@ -311,7 +311,7 @@ impl Checkpointer {
     }
 }
 
-/// The key range of a group's rows in each table.
+/// The range of on-disk keys under the key prefix `group`, in each table.
 pub(super) fn group_range(group: u32) -> Range<Vec<u8>> {
     let end = group.checked_add(1).map_or_else(|| vec![0xff; 5], |next| row_key(next, &[]));
     row_key(group, &[])..end

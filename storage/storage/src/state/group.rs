@@ -109,7 +109,8 @@ impl StateShared {
         self.budgets.backlog_exceeds(DIRTY_CHECKPOINT_PERMILLE, LOG_CHECKPOINT_PERMILLE)
     }
 
-    /// Disables the checkpointer's pauses if the dirty rows or the log grow faster than the checkpointer writes.
+    /// Disables the checkpointer's pauses if the dirty rows exceed `DIRTY_HURRY_PERMILLE` of their budget, or the log
+    /// since the last checkpoint exceeds `LOG_HURRY_PERMILLE` of the log's budget.
     pub(super) fn hurry_if_late(&self) {
         if self.budgets.backlog_exceeds(DIRTY_HURRY_PERMILLE, LOG_HURRY_PERMILLE) {
             self.pace.hurry();

@@ -62,7 +62,7 @@ impl StateMachine {
     /// is sent.
     fn durable_snapshot(&self) -> io::Result<Option<Snapshot>> {
         let (base, prefix) = {
-            // Read both under the group's lock, so that the key prefix matches the checkpoint view.
+            // Read the checkpoint view and the key prefix under the group's lock, so that they match.
             let view = self.group.view.read();
             (Arc::clone(&self.shared.base.read()), view.prefix)
         };

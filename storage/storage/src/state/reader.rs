@@ -157,8 +157,8 @@ impl GroupReader {
             .collect()
     }
 
-    /// Rows whose keys begin with `prefix` and come after `after`, in key order, at most `limit` (and
-    /// never more than [`SCAN_ROWS_MAX`] rows or about [`SCAN_BYTES_MAX`] bytes).
+    /// Reads, in key order, the rows whose keys begin with `prefix` and come after `after`. Returns at most `limit`
+    /// rows, and never more than [`SCAN_ROWS_MAX`] rows or about [`SCAN_BYTES_MAX`] bytes.
     pub fn scan(
         &self,
         family: Family,

@@ -1,11 +1,12 @@
 //! Decides when a checkpoint is due.
 //!
-//! A checkpoint may rewrite a whole page for a single changed row. It also slows the log's syncs while it runs. So it
-//! is deferred until a limit forces it. Durability never depends on checkpoints: the log is synced before an ack, and
-//! is not purged past the last checkpoint.
+//! A checkpoint may rewrite a whole page for a single changed row. (Other table layouts would save too few page writes
+//! to justify a migration.) A running checkpoint also slows the log's syncs. So checkpoints are deferred until a limit
+//! forces one. Durability never depends on checkpoints: the log is synced before an ack, and is not purged past the
+//! last checkpoint.
 //!
-//! Other table layouts would save too few page writes to justify a migration. A node that has become idle writes a
-//! checkpoint at once, since waiting would not coalesce any more changes into the same page writes.
+//! A node that has become idle writes a checkpoint at once, since waiting would not coalesce any more changes into the
+//! same page writes.
 
 use crate::limits::{CHECKPOINT_AGE_MAX_INTERVALS, STATE_PAGE_BYTES};
 
@@ -23,14 +24,15 @@ pub(super) struct Backlog {
     pub(super) is_idle: bool,
     /// Whether a backup is running. A backup's limits on changed rows assume a checkpoint in each interval.
     pub(super) is_backup_running: bool,
-    /// Free disk space, if it is known.
+    /// Free disk space in bytes, if known.
     pub(super) disk_free_bytes: Option<u64>,
 }
 
 impl Backlog {
     /// Returns true if a checkpoint is due.
     pub(super) fn is_due(&self) -> bool {
-        // Copy-on-write needs room for all rewritten pages, and a checkpoint that does not fit blocks the log's purge.
+        // Checkpoint while the rewritten pages still fit on the disk: copy-on-write needs space for all of them, and a
+        // checkpoint that does not fit blocks the log's purge.
         let fills_disk = self.disk_free_bytes.is_some_and(|free| self.dirty_rows * STATE_PAGE_BYTES >= free / 2);
         let is_old = self.age_intervals >= CHECKPOINT_AGE_MAX_INTERVALS;
         fills_disk || is_old || self.fills_budget || self.is_idle || self.is_backup_running

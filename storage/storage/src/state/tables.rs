@@ -23,7 +23,7 @@ pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition:
 /// releases have no such table until their first checkpoint. After a downgrade, the earlier release leaves the number
 /// unchanged, so the number remains a valid lower bound.
 const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journal");
-/// Key of the table's only row.
+/// Key of the only row in `JOURNAL`.
 const DURABLE: &str = "durable";
 
 pub(super) const fn rows(family: Family) -> RowTable {

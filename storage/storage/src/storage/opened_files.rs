@@ -216,7 +216,7 @@ impl OpenedFiles {
         Ok(())
     }
 
-    /// Starts the threads.
+    /// Starts the log thread and the checkpoint thread, and returns the running storage.
     pub fn start(self) -> Result<Storage, OpenError> {
         let Self { options, stats, space, log_file, journal, log_seal, state_file, state_seal, .. } = self;
         let stored = self.stored;

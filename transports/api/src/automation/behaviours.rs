@@ -16,7 +16,7 @@ pub struct TwinBehaviour {
     pub state: Value,
     /// The number of turns (runs of the code) that succeeded.
     pub turns: u64,
-    /// The error of the latest turn that failed.
+    /// The error of the latest failed turn; null if none is recorded.
     pub last_error: Option<String>,
     /// When the latest failed turn occurred.
     pub last_error_at: Option<String>,

@@ -38,7 +38,7 @@ pub struct ConfigTest {
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct TestedItem {
-    /// Why the item would be refused.
+    /// Why the item would be refused; null if it would be accepted.
     pub problem: Option<String>,
     /// The JSON pointer to the member with the problem.
     pub pointer: Option<String>,

@@ -42,7 +42,7 @@ pub struct SiteEdit {
     pub device_id: String,
     /// The gateway (box) on which the edit was made.
     pub gateway: String,
-    /// The author, as reported by the box: a token's name, `rule NAME` or `local program`.
+    /// The author, as reported by the box: a token's name, `rule NAME`, `behaviour NAME` or `local program`.
     pub by: String,
     /// `accepted` or `overruled`.
     pub state: String,

@@ -14,7 +14,7 @@ pub struct MessagesTaken {
     pub unknown: u64,
     /// Number of messages that the template's `messages` mapping could not read, in whole or in part.
     pub unreadable: u64,
-    /// The first 20 messages that were not accepted, each with the reason.
+    /// The first 20 messages that were not fully accepted, each with the reason.
     pub problems: Vec<MessageProblem>,
 }
 

@@ -13,7 +13,7 @@ pub struct Reminder {
     pub name: String,
     /// When the reminder fires next, by the node's clock. An outage delays the firing.
     pub due_at: String,
-    /// The period in ISO 8601; null if the reminder fires once.
+    /// The repeat interval, as an ISO 8601 duration; null if the reminder fires once.
     pub every: Option<String>,
     /// The payload.
     pub payload: Value,
@@ -23,6 +23,6 @@ pub struct Reminder {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Reminders {
-    /// The reminders; at most 16.
+    /// The reminders; at most 256.
     pub items: Vec<Reminder>,
 }

@@ -62,7 +62,7 @@ pub struct UnknownDevices {
 pub struct UnknownDevice {
     /// The device's id.
     pub device_id: String,
-    /// The gateway's name.
+    /// The name of the gateway that tried to serve the device.
     pub gateway: String,
     /// Why the device was not admitted.
     pub reason: String,

@@ -72,7 +72,7 @@ pub struct MqttDevice {
     /// Absent if the device authenticates with a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
+    /// SHA-256 of the public key in the device's certificate, in hexadecimal. Absent if no certificate is registered.
     #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
     pub certificate_sha256: Option<String>,
     /// The device's status: `enabled` or `disabled`.

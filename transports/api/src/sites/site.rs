@@ -32,8 +32,8 @@ pub struct SiteCalendar {
     /// silences no alarms.
     #[serde(default)]
     pub archived: bool,
-    /// Whether `twinctl config apply` made the calendar's latest edit. If so, it also clears settings that are later
-    /// removed from the configuration folder.
+    /// Whether `twinctl config apply` made the calendar's latest edit. If so, that command also clears settings that
+    /// are later removed from the configuration folder.
     #[serde(default)]
     pub from_folder: bool,
 }
@@ -94,7 +94,7 @@ pub struct Site {
 #[derive(utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Enrolment {
-    /// Only devices that were registered by PUT.
+    /// Only devices that were registered by PUT, or that a template admits.
     Registered,
     /// Any device, which is registered when it first attaches.
     Open,
@@ -185,7 +185,7 @@ pub struct SiteProblem {
     /// When the problem began; null if that is unknown.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub since: Option<String>,
-    /// An affected device.
+    /// The id of one of the affected devices, if any.
     pub device_id: Option<String>,
     /// For the kind `alarms`: the highest severity among the alarms.
     pub severity: Option<String>,

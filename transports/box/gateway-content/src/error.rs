@@ -26,10 +26,12 @@ pub enum ContentError {
     /// The content cannot be fetched at present; retry later.
     #[error("the content file is not available yet: {0}")]
     Unavailable(String),
-    /// Bytes did not match their hash. They were discarded, and are fetched again.
+    /// Data did not match its hash or expected size, or the content's index is malformed. The data is discarded and
+    /// fetched again.
     #[error("a chunk of the content file does not match its hash")]
     Damaged,
-    /// The cache's files cannot be read or written.
+    /// The cache's files cannot be read or written, or the chunks that match the index do not add up to the content's
+    /// id.
     #[error("cannot use the content cache: {0}")]
     Disk(String),
     /// The content has no valid signature by the given public key, or that key is malformed.

@@ -41,7 +41,8 @@ impl ContentFile {
         self.stored.size_bytes()
     }
 
-    /// The text of the cached minisign signature, which a copy of the file can be verified with.
+    /// The text of the cached minisign signature, with which a copy of the file can be verified; `None` if no signature
+    /// is cached.
     pub fn signature(&self) -> Option<String> {
         self.stored.signature.lock().as_ref().map(|file| String::from_utf8_lossy(file).into_owned())
     }

@@ -29,8 +29,8 @@ pub(crate) async fn cached_bytes(address: SocketAddr, id: ContentId) -> Option<u
 }
 
 /// Copies a content from a neighbour until it is complete, `stop` is cancelled, or the neighbour has no more data.
-/// Returns `false` if the neighbour has failed: it was unreachable, sent a corrupt chunk, or sent nothing although
-/// `is_ahead` says that it has more data than this gateway.
+/// Returns `false` if the neighbour has failed: it was unreachable, refused the request, ended the response early, sent
+/// a corrupt chunk, or sent no complete chunk although `is_ahead` says that it has more data than this gateway.
 pub(crate) async fn copy(
     shared: &CacheShared,
     stored: &Arc<StoredContent>,
@@ -69,7 +69,8 @@ pub(crate) async fn copy(
     Ok(true)
 }
 
-/// Reads exactly `bytes` bytes, first from `rest` and then from `body`, and leaves any surplus in `rest`.
+/// Reads exactly `bytes` bytes, first from `rest` and then from `body`, and leaves any surplus in `rest`. Returns
+/// `None` if the body fails or ends early.
 async fn read_chunk(body: &mut Incoming, rest: &mut Bytes, bytes: usize) -> Option<Vec<u8>> {
     let mut chunk = Vec::with_capacity(bytes);
     loop {

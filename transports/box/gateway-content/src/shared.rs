@@ -81,7 +81,8 @@ impl CacheShared {
         }
     }
 
-    /// Waits until `bytes` bytes of a content are cached. With `may_fetch`, marks the content as wanted while waiting.
+    /// Waits until `bytes` bytes of a content are cached, and fails after `STALL_TIMEOUT` without progress. With
+    /// `may_fetch`, marks the content as wanted while waiting.
     pub(crate) async fn until_have(
         &self,
         stored: &StoredContent,

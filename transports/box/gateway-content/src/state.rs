@@ -143,7 +143,8 @@ impl CacheState {
         Some(content)
     }
 
-    /// Marks a content as wanted for a reader, unless it has just failed with a non-transient error.
+    /// Marks a content as wanted for a reader. Fails if the content has just failed with a non-transient error, or if
+    /// the request would exceed `REQUESTS_MAX`.
     pub(crate) fn request(&mut self, id: ContentId, now: Instant) -> Result<(), ContentError> {
         if let Some((error, _)) =
             self.failures.get(&id).filter(|(error, retry_at)| now < *retry_at && !error.is_transient())

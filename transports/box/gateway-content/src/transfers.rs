@@ -215,7 +215,8 @@ impl Transfers {
         });
     }
 
-    /// The address at which neighbours reach the server.
+    /// The address at which neighbours reach the server; `None` if the server is not listening, or if no IP address can
+    /// be determined.
     async fn advertised(&mut self, shared: &CacheShared) -> Option<SocketAddr> {
         let bound = (*shared.address.lock())?;
         let given = shared.options.advertise.or(Some(bound.ip()).filter(|ip| !ip.is_unspecified()));

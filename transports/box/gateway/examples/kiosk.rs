@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let credentials = Credentials::load(credentials)?;
     let state_dir = format!("state/{}", credentials.name);
 
-    // In a site with `--uplink one`, the gateways that have a LAN address elect a proxy.
+    // In a site with `--uplink one`, the gateways that have a LAN address elect one of themselves as the proxy.
     let mut options = Options::new(nodes, credentials, state_dir);
     options.lan = Some(Lan::new(lan_address));
     let gateway = Gateway::open(options)?;

@@ -41,7 +41,7 @@ pub enum CallError {
     /// The gateway has no session.
     #[error("the gateway is not connected to the node")]
     NotConnected,
-    /// No attempt got a response in time, so the call may or may not take effect.
+    /// The call may have taken effect, or may still do so, for example because no attempt got a response in time.
     #[error("the call's outcome is unknown: it may have taken effect, or may still do so")]
     OutcomeUnknown,
 }

@@ -59,7 +59,7 @@ impl Gateway {
     }
 
     /// Replays all dead letters whose outlook is [`Outlook::Open`], oldest first; see [`Gateway::replay_dead_letter`].
-    /// Messages that are refused during the call are left for the next call.
+    /// Dead letters that are added during the call are not replayed.
     pub async fn replay_dead_letters(&self) -> Result<Replayed, ReplayError> {
         let mut stamped = Vec::new();
         let mut promises = Vec::new();
@@ -87,7 +87,7 @@ impl Gateway {
                     stamped.extend(appended.stamped);
                     promises.push(appended.promises);
                 }
-                // Another call has replayed the dead letter, or it was dropped.
+                // The dead letter was replayed, discarded or dropped after it was listed.
                 Err(NotReplayed::NotFound { .. }) => {}
                 Err(NotReplayed::Useless { .. } | NotReplayed::Elsewhere { .. }) => useless += 1,
                 Err(error @ NotReplayed::Append(_)) => {

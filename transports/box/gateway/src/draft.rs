@@ -84,7 +84,7 @@ impl Report {
 pub struct Observation {
     /// The report.
     pub report: Report,
-    /// The source of the values.
+    /// Where the values come from, such as the device itself or a retained MQTT message.
     pub origin: ReportOrigin,
     /// When the values were measured; `None` means now.
     ///
@@ -99,7 +99,7 @@ impl Observation {
         Self { report, origin: ReportOrigin::Device, measured_at: None }
     }
 
-    /// Sets the source of the values.
+    /// Sets the origin of the values.
     #[must_use]
     pub fn with_origin(self, origin: ReportOrigin) -> Self {
         Self { origin, ..self }
@@ -130,7 +130,8 @@ fn encode_checked(
     dictionary: &RwLock<PathDictionary>,
     drafts: &mut MessageDrafts,
 ) -> Result<DictionaryLengthNeeded, ReportError> {
-    // A patch that exceeds the limit on its own can never fit. Only the node can check the size of the merged section.
+    // A patch that alone exceeds the size limit of `reported` can never fit. Only the node can check the size of the
+    // merged section.
     let size_bytes = compact_len(&patch);
     if size_bytes > REPORTED_BYTES_MAX && hub_len(&patch) > REPORTED_BYTES_MAX {
         return Err(too_large("report", size_bytes, REPORTED_BYTES_MAX));

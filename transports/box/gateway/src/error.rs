@@ -74,16 +74,16 @@ impl ReportError {
     }
 }
 
-/// Why twins could not be read.
+/// Why a twin read or a feature request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
     /// There is no session, or the session ended and no new one opened in time.
     #[error("the gateway is not connected to the node")]
     NotConnected,
-    /// Too many reads are in progress.
+    /// Too many reads or feature requests are in progress.
     #[error("too many concurrent reads (the limit is {READINGS_MAX} twins); wait for some to complete")]
     Busy,
-    /// The node refused the read.
+    /// The node refused the request, or the gateway refused it locally as too large or unsupported by the node.
     #[error(transparent)]
     Refused(Refusal),
     /// The node did not respond in time.

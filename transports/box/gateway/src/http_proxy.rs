@@ -28,7 +28,7 @@ use crate::nodes::is_node;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct HttpProxy {
     address: String,
-    /// The `Proxy-Authorization` header with its line break, or empty.
+    /// The `Proxy-Authorization` header with its line break; empty if the URL has no user and password.
     authorization: String,
 }
 

@@ -1,4 +1,4 @@
-//! The gateway's limits and timeouts, each with its rationale.
+//! The gateway's limits and timeouts.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ pub const FLASH_RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 pub const DEAD_LETTERS_MAX: usize = 4096;
 /// Maximum total size of stored dead letters.
 pub const DEAD_LETTERS_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum number of dead letters per page: a few hundred KB.
+/// Maximum number of dead letters per page, which keeps a page to a few hundred KB.
 pub const DEAD_LETTERS_PAGE_MAX: usize = 256;
 /// Number of refusals remembered per twin for receipts. Older receipts return `NotAcked::Forgotten`.
 pub const REFUSALS_REMEMBERED_MAX: usize = 64;
@@ -139,7 +139,7 @@ pub(crate) const EAGER_BATCHES_MAX: usize = twin_transports::limits::BATCHES_IN_
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
 /// Number of messages that justifies sending another batch; see [`EAGER_BATCHES`].
 pub const WORTHWHILE_MESSAGES: usize = 64;
-/// Maximum number of attach requests in flight, which covers 4,096 devices.
+/// Maximum number of attach requests in flight. Together they can attach 4,096 devices.
 pub const ATTACHES_IN_FLIGHT_MAX: usize = 16;
 
 /// Base reconnect delay: about the time that a node takes to restart.
@@ -267,13 +267,13 @@ pub const WAIT_TOLD_AFTER: Duration = Duration::from_secs(5);
 pub const WAITS_NAMED_MAX: usize = 16;
 /// Upper bound on the retry delay that a refusal can request.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// Timeout of a twin read, including any reconnects.
+/// Timeout of a twin read, including any reconnects. Also the timeout of a feature request.
 pub const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent requests to features. Content transfers use six. The node allows 16 concurrent
 /// requests, including attaches.
 pub const FEATURE_REQUESTS_MAX: usize = 10;
-/// The share of [`FEATURE_REQUESTS_MAX`] available to behaviour calls. Further calls wait, so that they cannot starve
-/// edits and content transfers.
+/// How many of the [`FEATURE_REQUESTS_MAX`] concurrent requests may be behaviour calls. Further calls wait, so that
+/// they cannot starve edits and content transfers.
 pub const CALLS_IN_FLIGHT: usize = 5;
 /// Total time for which a behaviour call is retried. It covers a failover, and is far below the five minutes for which
 /// a twin remembers the call's idempotency key.
@@ -307,9 +307,10 @@ pub const DESIRED_OPS_MAX: usize = twin_core::limits::OPS_MAX;
 pub const CALL_RESULTS_MAX: usize = 1024;
 /// A session that lasts this long resets the reconnect backoff.
 pub const SESSION_GOOD_AFTER: Duration = Duration::from_secs(10);
-/// Maximum timeout of a connection attempt, including the handshake. Slightly longer than the node's timeout.
+/// Maximum timeout of a connection attempt, including the handshake. Slightly longer than the node's handshake timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
-/// Timeout for closing a session gracefully.
+/// Timeout for closing a session gracefully. Also how long a relay keeps copying in one direction after the other
+/// direction has finished.
 pub const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval at which a gateway polls the status of its site's proxy.
 pub const HOLDER_ASK_EVERY: Duration = Duration::from_millis(300);
@@ -328,8 +329,8 @@ pub const LAN_PREFIX_BITS_MAX: u32 = 29;
 pub const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 /// Idle timeout of a neighbour's connection.
 pub const NEIGHBOUR_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of connections from neighbours. Each neighbour has one for polling the proxy, and one for its relayed
-/// session.
+/// Maximum number of connections from neighbours. Each neighbour opens one connection for status polls, and one for its
+/// relayed session.
 pub const LAN_CONNECTIONS_MAX: usize = 256;
 /// Timeout of the TLS handshake with the node through another gateway.
 pub const CARRIED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

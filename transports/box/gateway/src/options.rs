@@ -72,7 +72,8 @@ pub struct Options {
     /// Lets the site's gateways relay each other's sessions. With `None`, the default, the gateway connects directly
     /// and relays for no other gateway. [`Lan::automatic`] suits most boxes.
     pub lan: Option<Lan>,
-    /// Traces each batch from sending to acknowledgement. With `None`, the default, no spans are created.
+    /// A callback that traces each batch from sending to acknowledgement. With `None`, the default, no `tracing` spans
+    /// are created for batches.
     pub trace_batch: Option<TraceBatch>,
     /// The source of time. Default: the system clock.
     pub clock: Arc<dyn Clock>,

@@ -48,7 +48,7 @@ pub(crate) struct GatewayShared {
     pub(crate) writer_wake: Condvar,
     /// Notified when there is something to send on the state stream.
     pub(crate) state_wake: Notify,
-    /// Notified when there is something to send on the telemetry stream.
+    /// Notified when there is something to send on the event (telemetry) stream.
     pub(crate) event_wake: Notify,
     /// Notified when there is something to send on the stream of alarms.
     pub(crate) alarm_wake: Notify,

@@ -171,7 +171,8 @@ impl DeviceStays {
     }
 
     /// Records that another gateway has taken the device from `stay`. No more messages are stamped under `stay`, and
-    /// the next `Stay` waits for the backoff. If `is_drained` is set, the device enters the conflict state.
+    /// the next `Stay` waits for the backoff. If `is_drained` is set, meaning that `stay` has no queued state messages,
+    /// the device enters the conflict state.
     pub(crate) fn lost(&mut self, stay: Stay, is_drained: bool, now: Duration) {
         let until = self.contest.lost(now);
         if is_drained {

@@ -167,7 +167,8 @@ impl Update {
         if self.count > OPS_MAX {
             return Err(too_large("update's number of operations", self.count, OPS_MAX));
         }
-        // Estimate the JSON size. The estimate is an upper bound, except for strings of control characters.
+        // Estimate the JSON size from the encoded size. The estimate can be too low, for example for strings that need
+        // escapes, or for arrays of booleans.
         let size_bytes = self.json_bytes + self.ops.len();
         if size_bytes > REPORTED_BYTES_MAX {
             return Err(too_large("update", size_bytes, REPORTED_BYTES_MAX));

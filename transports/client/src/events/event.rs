@@ -82,7 +82,7 @@ pub struct Gap {
     pub reason: String,
     /// Whether the stream still delivers all missed events of the types `event` and `alarm` after this gap.
     pub events_follow: bool,
-    /// The `reset` or `lagged` event that reported the gap.
+    /// The `reset` or `lagged` event that reported the gap; `None` if the reason is `no-position`.
     pub event: Option<Event>,
 }
 

@@ -15,15 +15,15 @@ use crate::retry::may_pass;
 
 /// An endless event stream that reconnects to any node and resumes after the last event id.
 ///
-/// The stream ends only after an error: either a permanent refusal, such as for a revoked token, or a failure to reach
-/// any node on the first attempt.
+/// The stream ends only after an error that it does not retry, such as a permanent refusal (for example, of a revoked
+/// token), or a failure to reach any node before the stream has ever connected.
 #[derive(Debug)]
 pub struct Events {
     /// The client, with its retries disabled, so that each failure is reported as a [`Notice::Reconnecting`].
     client: Client,
     route: ApiPath,
     state: EventStreamState,
-    /// The event id after which to resume. Used only while disconnected.
+    /// The event id after which to resume. While connected, the connection tracks the position instead.
     last_id: Option<String>,
     delay: Duration,
     was_connected: bool,

@@ -1,4 +1,5 @@
-//! Behaviours, their calls and messages. [`Client::put_definition`] uploads a behaviour.
+//! Inspects, tests, calls and rolls back behaviours, and sends messages to twins. [`Client::put_definition`] uploads a
+//! behaviour.
 
 use serde_json::{Value, json};
 use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, CallReply, TwinBehaviour};

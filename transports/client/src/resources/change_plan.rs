@@ -45,7 +45,7 @@ pub struct ChangePlan {
 #[non_exhaustive]
 pub struct RolloutOptions {
     /// If set, each wave's gateways first fetch the content that `desired` references. The value is the maximum time to
-    /// wait for them, in whole seconds.
+    /// wait for the gateways, in whole seconds.
     pub prefetch: Option<Duration>,
     /// A twin counts as applied only while it matches this condition.
     pub applied_if: Option<String>,
@@ -58,7 +58,7 @@ pub struct RolloutOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaveGates {
-    /// The soak time: how long to wait after a wave has met its thresholds before they are checked again and the next
+    /// The soak time: the wait after a wave has met its thresholds. The thresholds are then checked again, and the next
     /// wave may start. Rounded up to whole seconds.
     pub soak: Option<Duration>,
     /// Whether each wave after the first waits for [`Client::approve_change`](crate::Client::approve_change).

@@ -39,8 +39,9 @@ pub struct Change {
     /// The sites that were asked to prefetch the content. Only [`Client::change`] returns them.
     #[serde(default)]
     pub prefetched: Vec<SitePrefetch>,
-    /// The number of twins that had no value in a property where the change set content. A revert can only remove such
-    /// a property. In the result of [`Client::revert_change`], this counts twins of the reverted change.
+    /// The number of twins in which the change set a content reference in a property that had no value before. A revert
+    /// can only remove such a property. In the result of [`Client::revert_change`], this counts twins of the reverted
+    /// change.
     #[serde(default, rename = "withoutPrevious")]
     pub without_previous: u64,
 }

@@ -90,7 +90,7 @@ pub struct RuleTest {
     pub examples: Vec<String>,
     /// Other rules that write the same property of any of the same twins.
     pub conflicts: Vec<String>,
-    /// A sample of the properties that a store rule writes but that the site's edit policy does not allow to be edited,
+    /// A sample of the properties that a store rule would write although the site's edit policy forbids editing them,
     /// such as `/fan in store-17`.
     #[serde(default)]
     pub not_editable: Vec<String>,

@@ -25,8 +25,8 @@ pub struct MethodAnswer {
 }
 
 impl Client {
-    /// Calls a method on a device at most once, and waits 1 to 300 seconds for the response. Fails with `not-connected`
-    /// if the device is offline, and with `method-timed-out` if it does not respond.
+    /// Calls a method on a device at most once, and waits up to `timeout` (1 to 300 seconds) for the response. Fails
+    /// with `not-connected` if the device is offline, and with `method-timed-out` if it does not respond in time.
     pub fn call_method(&self, id: &str, name: &str, payload: &Value, timeout: Duration) -> Result<MethodAnswer, Error> {
         let path = twins::path(id)?.segment("methods")?.segment(name)?;
         let body = json!({ "payload": payload, "timeoutSeconds": timeout.as_secs_f64() });

@@ -141,7 +141,7 @@ impl Client {
         found(self.send(&Request::get(path(id)?)).and_then(|response| response.json()), "twin-not-found")
     }
 
-    /// Creates a twin in `site` or the default site, or replaces its `tags` and `desired`.
+    /// Creates a twin in `site` or the default site. If the twin exists, replaces its `tags` and `desired`.
     pub fn put_twin(&self, id: &str, site: Option<&str>, update: &Update) -> Result<Written, Error> {
         let mut body = update.sections();
         body.extend(site.map(|site| ("site".to_owned(), site.into())));
@@ -153,8 +153,8 @@ impl Client {
         self.write(&update.request(Method::PATCH, path(id)?, update.sections()))
     }
 
-    /// Patches a twin like [`Self::patch_twin`], and waits 1 to 120 whole seconds for the device. The write is
-    /// committed even if the wait times out.
+    /// Patches a twin like [`Self::patch_twin`], and waits until the change reaches the state `step`, for at most
+    /// `timeout` (1 to 120 whole seconds). The write is committed even if the wait times out.
     pub fn patch_twin_and_wait(
         &self,
         id: &str,

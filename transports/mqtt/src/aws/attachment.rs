@@ -40,7 +40,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
         let wants_calls = !self.own_topics.filters.is_empty();
         let yields = |other: &DeviceMailbox| {
-            // A device that logged in with its own credentials never loses its attachment to an AWS client.
+            // A device that is not an AWS client never loses its attachment to an AWS client.
             other.admission().is_none() && (is_new || wants_calls && !other.is_taking_calls())
         };
         if self.site.link(&thing).is_some_and(|other| !yields(&other)) {
@@ -52,8 +52,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
 
         let (link, before) = self.site.enter(&thing, self.link.peer).map_err(DisconnectReason::NotTaken)?;
-        // Record whether this client accepts calls before the displaced client wakes. Otherwise two clients with custom
-        // subscriptions would keep taking the attachment from each other.
+        // Record whether this client accepts method calls before waking the displaced client. Otherwise two clients
+        // with custom subscriptions would keep taking the attachment from each other.
         link.takes_calls(wants_calls);
         if let Some(before) = before {
             before.end(REPLACED);
@@ -75,8 +75,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(())
     }
 
-    /// Returns whether the thing has a twin in this site that no other gateway serves. If another gateway serves the
-    /// twin, the client is an application rather than the thing's device.
+    /// Returns whether the thing has a twin in this site, and no other gateway serves that twin. If another gateway
+    /// serves the twin, the client is an application rather than the thing's device.
     async fn is_unserved(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         let office = match self.command_sender(thing).view().await {
             Ok(view) => view.office().ok().flatten(),

@@ -93,7 +93,7 @@ pub(crate) struct Shadow {
     desired_times: Value,
     reported_times: Value,
     /// The times of the latest writes to this shadow's `desired` and `reported`. `None` for the classic shadow of a
-    /// thing without named shadows or a job, because there every new version is a write to this shadow.
+    /// thing without named shadows or a job, because every new version of such a thing is a write to this shadow.
     written_at: Option<[Option<WallTime>; 2]>,
 }
 
@@ -185,7 +185,7 @@ pub(crate) fn accepted(
     stamped(members.into(), token, now)
 }
 
-/// Builds the `update/accepted` body that reports changes made by other writers; `None` if nothing changed.
+/// Builds the `update/accepted` body that reports changes made by other writers; `None` if no value changed.
 pub(crate) fn changed(previous: &Shadow, current: &Shadow, now: WallTime) -> Option<Value> {
     let desired = patch(&previous.desired, &current.desired);
     let reported = patch(&previous.reported, &current.reported);

@@ -1,5 +1,5 @@
-//! Handles messages to custom topics, that is, topics other than those of shadows and jobs. They become events of the
-//! thing for which the client's certificate is authorized.
+//! Handles messages to custom topics, that is, topics other than those of shadows and jobs. Each message becomes an
+//! event of a thing; the client's certificate must be authorized for exactly that one thing.
 
 use bytes::Bytes;
 use mqtt_proto::Pid;
@@ -70,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         // The event has no sequence number, so it is retried only if it was certainly not committed.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
         match self.command_sender(thing).ask_while(event, bytes, is_busy).await? {
-            // No PUBACK: the client resends the message on its next connection.
+            // Disconnect without a PUBACK, so that the client resends the message on its next connection.
             Err(refusal) if refusal == Refusal::OutcomeUnknown || refusal.retry_after().is_some() => {
                 Err(DisconnectReason::NotTaken(refusal))
             }

@@ -40,7 +40,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         })
     }
 
-    /// Reads the job, computes the response, and commits the new status, retrying after a conflict.
+    /// Reads the job, computes the response, and commits the new status if the request sets one. Retries after a
+    /// conflict.
     ///
     /// The write is conditional on the version that was read, so a status never applies to a job that has been replaced
     /// or has ended meanwhile.

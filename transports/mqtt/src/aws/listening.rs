@@ -1,4 +1,4 @@
-//! A client's subscriptions, and the messages sent for them.
+//! Handles a client's subscriptions, and notifies the client of changes to the things that it subscribes to.
 
 use mqtt_proto::{Pid, QoS};
 use tokio::io::{AsyncRead, AsyncWrite};

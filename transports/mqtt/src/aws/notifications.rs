@@ -87,7 +87,8 @@ fn of_shadow(
 ) -> Vec<(&'static str, Value)> {
     let has_other_writers = own.is_none_or(|own| {
         previous.is_some_and(|previous| {
-            // Writes to the job or to other shadows raise the state version, but not this shadow's version.
+            // Compare the shadow's own version too: writes to the job or to other shadows raise the state version, but
+            // not this shadow's version.
             let is_only_own_write =
                 current.version > own.before && current.version_of(name) == previous.version_of(name) + 1;
             previous.version != own.before && !is_only_own_write

@@ -1,5 +1,5 @@
-//! A device's subscriptions to custom topics (those without a leading `$`), and the method `publish`, which sends
-//! messages to them.
+//! A device's subscriptions to custom topics (those without a leading `$`), and the method `publish`, with which a
+//! caller sends the device a message on such a topic.
 //!
 //! **Invariant:** only method calls to the client's own thing reach these subscriptions, so clients never receive each
 //! other's messages.

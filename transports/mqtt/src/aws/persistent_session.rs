@@ -78,8 +78,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(is_resumed)
     }
 
-    /// Resumes or discards the earlier session, and stores the current one. Returns the messages that follow the
-    /// CONNACK, or `None` if no session was resumed.
+    /// Resumes or discards the earlier session, and stores the current one unless it ends with the connection. Returns
+    /// the messages to send after the CONNACK, or `None` if no session was resumed.
     async fn prepare(&mut self) -> Result<Option<FirstMessages>, DisconnectReason> {
         if !self.client.can_persist {
             return Ok(None);

@@ -213,7 +213,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         match self.command_sender(thing).ask_while(command, bytes, is_busy).await? {
             Ok(CommandAnswer::BothChanged { view, before }) => Ok(Ok(ShadowChange { view, before })),
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
-            // The outcome is unknown, so send no PUBACK: the client resends the update on its next connection.
+            // The write may not have been committed, so disconnect without a PUBACK. The client resends the update on
+            // its next connection.
             Err(refusal @ (Refusal::Unavailable { .. } | Refusal::OutcomeUnknown)) => {
                 Err(DisconnectReason::NotTaken(refusal))
             }

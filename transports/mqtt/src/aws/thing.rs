@@ -19,8 +19,8 @@ use super::topic;
 pub(crate) struct SubscribedThing {
     /// The subtopic of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
-    /// The watch that reports changes of the thing. Held while the client subscribes to the thing's changes, rather
-    /// than only to responses.
+    /// The watch that reports changes of the thing. Held while the client subscribes to the thing's change
+    /// notifications; not needed for subscriptions to responses only.
     pub(crate) watching: Option<WatchGuard>,
     /// The state that the client was last sent; `None` if the thing had no twin or is not watched.
     pub(crate) known: Option<LastSentShadow>,
@@ -68,7 +68,7 @@ impl SubscribedThing {
         self.filters.iter().any(|filter| topic::matches(filter, subtopic))
     }
 
-    /// Whether the client subscribes to changes by other writers.
+    /// Whether any of the client's filters for this thing matches notifications of changes that other writers make.
     pub(crate) fn subscribes_to_changes(&self) -> bool {
         self.filters().any(topic::follows_changes)
     }

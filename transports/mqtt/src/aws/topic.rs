@@ -138,7 +138,8 @@ fn matches_levels(filter: &str, topic: &str, placeholder: Option<&str>) -> bool 
     }
 }
 
-/// Returns the reason why a topic or filter that begins with `$` is refused, naming the AWS service if it is known.
+/// Returns the reason why a topic or filter that begins with `$` is refused. The reason names the unsupported AWS
+/// service, if the topic identifies it.
 pub(crate) fn unsupported(topic: &str) -> &'static str {
     let levels: Vec<&str> = topic.splitn(5, '/').collect();
     match levels[..] {

@@ -1,4 +1,4 @@
-//! MQTT over WebSockets, on the port that also serves HTTP. Many firewalls allow no other outgoing traffic.
+//! MQTT over WebSockets, on the port that also serves HTTP, because many firewalls allow only outgoing HTTPS.
 //!
 //! Azure's SDKs can connect this way. A connection's first request decides how it is served (`opening.rs`). A WebSocket
 //! becomes an ordinary byte stream (`stream.rs`). Any other HTTP request is passed to the HTTP handler, with the bytes

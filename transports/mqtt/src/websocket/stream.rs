@@ -26,7 +26,7 @@ pub(crate) struct WebSocket<S> {
     /// The number of pongs in `output`.
     pongs: usize,
     is_read_closed: bool,
-    /// Set once a close frame is queued, which no frame may follow.
+    /// Set once a close frame is queued. No frame may be sent after it.
     is_write_closed: bool,
 }
 

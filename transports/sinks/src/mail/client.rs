@@ -50,7 +50,8 @@ impl MailClient {
     /// Creates a client.
     ///
     /// # Errors
-    /// [`SendError::Configuration`] if the sink has no URL or no valid sender, or its host is not allowed.
+    /// [`SendError::Configuration`] if the sink's URL or sender is missing or invalid, its TLS settings are invalid, or
+    /// its host is not allowed.
     pub fn new(sink: &Sink, allowed: &[AllowedHost], clock: Arc<dyn Clock>) -> Result<Self, SendError> {
         Self::configure(sink, allowed, clock).map_err(SendError::Configuration)
     }
@@ -108,7 +109,7 @@ impl MailClient {
         sent
     }
 
-    /// Sends a message to the sender's own address.
+    /// Sends a test message to the sender's own address.
     pub(crate) async fn send_test(&self) -> Result<(), SendError> {
         let mail = Mail {
             to: self.from.email.to_string(),

@@ -104,7 +104,8 @@ pub struct MailAttempt<'a> {
 }
 
 impl MailPace {
-    /// Clears all recorded failures if `revision` is newer, that is, if the sink has been edited or replaced.
+    /// Resets the recorded failures, running attempts and connection limit if `revision` is newer than the stored
+    /// revision, that is, if the sink has been edited or replaced.
     pub fn follow_sink(&self, revision: u64) {
         let mut state = self.0.lock();
         if revision > state.revision {
@@ -151,8 +152,8 @@ impl MailPace {
             .is_some_and(|server| server.error.failure != MailFailure::Server && now < server.retry_at)
     }
 
-    /// Begins an attempt, unless a server-wide backoff is in effect or no connection is free. The caller must respect
-    /// the [address's backoff](Self::failures_of).
+    /// Begins an attempt. Returns `None` if a server-wide backoff is in effect or no slot is free for this attempt. The
+    /// caller must respect the [address's backoff](Self::failures_of).
     ///
     /// `is_failing` indicates that delivery to the address has failed, on this node or another.
     pub fn start(
@@ -242,7 +243,8 @@ impl MailAttempt<'_> {
         if !is_of_server {
             state.server.take_if(|_| error.failure != MailFailure::Sender);
         } else if state.server.as_ref().is_none_or(|server| server.failed_at <= started_at) {
-            // Concurrent attempts count as a single failure.
+            // Count the failure only if the attempt began after the last recorded server failure, so that concurrent
+            // attempts count as a single failure.
             state.server = Some(Failures::after(state.server.take(), error, now));
             state.proven_until = Duration::ZERO;
         }

@@ -233,7 +233,7 @@ pub(super) mod tests {
         assert!(matches!(error, CredentialsError::OtherGateway { .. }), "{error}");
         std::fs::write(&path, "{").unwrap();
         assert!(loaded.renewed().unwrap_err().to_string().contains("gw.json"));
-        // Credentials that were not loaded from a file are never renewed.
+        // Credentials with a secret are never renewed unless they were loaded from a file.
         assert_eq!(renewed.renewed().unwrap(), None);
     }
 
@@ -257,7 +257,7 @@ pub(super) mod tests {
         assert!(matches!(&error, CredentialsError::Content { path, .. } if *path == of), "{error}");
     }
 
-    /// If such files were not refused, reading would hang: `/dev/zero` never ends, and the pipe has no writer.
+    /// Without this refusal, reading would hang: `/dev/zero` never ends, and the pipe has no writer.
     #[cfg(unix)]
     #[test]
     fn devices_pipes_directories_and_oversized_files_are_refused() {

@@ -9,7 +9,7 @@ pub enum FrameError {
         "frame length of {claimed_bytes} bytes exceeds the limit of {limit_bytes}; split the batch or shorten the text"
     )]
     TooLong {
-        /// The size that the frame's length prefix claims.
+        /// The size that the frame's length prefix claims, or the encoded size of a frame being written.
         claimed_bytes: u64,
         /// The largest size allowed.
         limit_bytes: usize,
@@ -22,7 +22,8 @@ pub enum FrameError {
         /// Bytes that were announced, the length prefix included.
         expected_bytes: usize,
     },
-    /// The frame is not valid MessagePack, is not an array `[kind, body]`, or has a body that does not match its kind.
+    /// The frame is not valid MessagePack, is not an array `[kind, body]`, has a body that does not match its kind,
+    /// exceeds a limit on nesting depth or element counts, or cannot be encoded.
     #[error("malformed frame: {message}")]
     Malformed {
         /// Description and location of the error.

@@ -60,7 +60,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
                 return Err(FrameError::Io(std::io::ErrorKind::WriteZero.into()));
             }
         }
-        // TLS may have buffered some of the bytes.
+        // Flush the stream too, because its TLS layer may have buffered some of the bytes.
         self.stream.flush().await?;
         if self.peak_bytes > KEPT_BUFFER_BYTES {
             self.buffer = BytesMut::new();

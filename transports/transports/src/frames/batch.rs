@@ -71,7 +71,7 @@ pub enum WireBody {
     /// See [`twin_core::command::StateBody::Lost`]. On the alarm stream it stands for lost alarms.
     #[serde(rename = "l")]
     Lost,
-    /// An alarm; only on the stream of alarms.
+    /// An alarm. Allowed only on the alarm stream.
     #[serde(rename = "m")]
     Alarm(Box<Alarm>),
 }

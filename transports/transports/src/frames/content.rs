@@ -59,7 +59,7 @@ pub struct IndexPage {
     pub size_bytes: u64,
     /// The concatenated SHA-256 hashes of consecutive chunks.
     pub hashes: Bytes,
-    /// The content's signature file.
+    /// The content's signature file, if it has one.
     pub signature: Option<Bytes>,
 }
 
@@ -104,7 +104,7 @@ pub enum WantState {
     NoRoom(u64),
     /// The node has denied the request for the content.
     Denied(Denial),
-    /// The gateway's disk has failed.
+    /// A disk operation failed on the gateway.
     DiskFailed,
 }
 
@@ -131,7 +131,8 @@ pub enum ContentSource {
     Copy(GatewayName),
     /// Copy from a neighbour that is still fetching the content and is not yet ahead of this gateway.
     Follow(GatewayName),
-    /// No source yet: the site's internet line is in use, or downloads are paused.
+    /// No source yet, for example because another download is using the site's internet connection, or downloads are
+    /// paused.
     Wait,
 }
 

@@ -19,8 +19,8 @@ record! {
         /// Whether alarms are waiting for this attach. If so, the request may use the share of the node's budgets that
         /// is reserved for alarms.
         pub urgent: bool = false,
-        /// Whether the request uses an [`AttachQuota`]: its devices were attached in an earlier session, and have
-        /// nothing to report.
+        /// Whether the request uses an [`AttachQuota`], which is meant for idle devices: devices that were attached in
+        /// an earlier session and have nothing to report.
         pub background: bool = false,
     }
 }

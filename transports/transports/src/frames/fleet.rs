@@ -19,7 +19,8 @@ pub const OPEN_TUNNEL: &str = "\u{1}tunnel.open";
 /// The method that reads, writes or closes an open tunnel. Reserved like [`OPEN_TUNNEL`].
 pub const USE_TUNNEL: &str = "\u{1}tunnel.use";
 
-/// Domain separator at the start of the signed message, so that no signature made for another purpose is valid.
+/// Domain separator at the start of the signed message, so that a signature made for another purpose is never a valid
+/// enrolment proof.
 const DOMAIN: &[u8] = b"twinmesh enrolment proof v1\0";
 
 record! {
@@ -46,7 +47,8 @@ record! {
     /// Node to box: the answer to an [`Enrol`].
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct EnrolAnswer {
-        /// The gateway that the box's key now authenticates, and the product key. `None` if the box must retry later.
+        /// The id of the gateway that the box's key now authenticates, and the product key. `None` if the box must
+        /// retry later.
         pub accepted: Option<(GatewayId, String)>,
         /// The devices that the gateway last served on its previous box.
         pub devices: Vec<TwinId>,

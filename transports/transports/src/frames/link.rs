@@ -1,4 +1,4 @@
-//! Control frames for links over a byte stream; QUIC has these functions built in.
+//! Keep-alive frames for links over a byte stream. QUIC has its own keep-alive.
 
 use twin_core::record;
 

@@ -3,7 +3,7 @@
 
 use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 
-/// A record cannot be read.
+/// An error in decoding a record.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BadRecord {
     #[error("{0}")]

@@ -15,13 +15,13 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub enum StreamClass {
     /// The handshake, attaches, requests to features, and the frames that the node initiates.
     Control,
-    /// Numbered messages of the twin-state class.
+    /// Sequence-numbered state messages, such as reports.
     State,
     /// Events.
     Telemetry,
     /// Requests to read twins, and their responses.
     Readings,
-    /// Numbered messages of the alarm class. Allowed only if the [`Welcome`] says that the node accepts alarms.
+    /// Sequence-numbered alarms. Allowed only if the [`Welcome`] says that the node accepts alarms.
     Alarms,
     /// The relayed link of another gateway of the site, which uses this gateway as its proxy. Allowed only for a
     /// gateway that has received an [`Uplink`](super::uplink::Uplink).
@@ -65,7 +65,8 @@ record! {
         pub desired_many: bool = false,
         /// Whether the gateway supports flow control by credit, see [`crate::credit`].
         pub credit: bool = false,
-        /// The gateway authenticates by its TLS certificate: the welcome follows without a challenge.
+        /// Whether the gateway authenticates with its TLS certificate. If so, the node sends the welcome without a
+        /// challenge.
         pub by_certificate: bool = false,
         /// The `host:port` at which other gateways of the site reach this one; `None` if it cannot be their proxy.
         pub lan: Option<String> = None,
@@ -85,9 +86,9 @@ record! {
 }
 
 record! {
-    /// Gateway to node: Ed25519 signature by the gateway's secret (the seed of the key pair) over
-    /// [`crate::auth::proof_input`], which binds both nonces, all names and the TLS channel
-    /// (exporter of RFC 8446 section 7.5). The node knows the public key only.
+    /// Gateway to node: an Ed25519 signature over [`crate::auth::proof_input`], which covers both nonces, all names and
+    /// the TLS exporter value (RFC 8446, section 7.5). The gateway's secret is the seed of the signing key; the node
+    /// knows only the public key.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Proof {
         /// The Ed25519 signature (64 bytes).
@@ -180,7 +181,8 @@ record! {
 }
 
 record! {
-    /// Datagram from gateway to node: a sign of life, with the gateway's status. Needs no ack.
+    /// Datagram from gateway to node that shows that the gateway is alive, and carries its status. It is not
+    /// acknowledged.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub struct Heartbeat {
         /// Sequence number, increasing within one boot. The node ignores older heartbeats that arrive late.

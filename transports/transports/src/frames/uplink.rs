@@ -156,8 +156,8 @@ record! {
         /// Counter that increases with each new link from this gateway to the node, direct or proxied. When it
         /// increases, gateways that are still relayed on an older link move to the new link.
         pub link: u64 = 0,
-        /// Whether the neighbour could reach the asker, see `ask_back`. `None` if it did not check; gateways of earlier
-        /// releases never check.
+        /// Whether the answering gateway could reach the requesting gateway, see `ask_back`. `None` if it did not
+        /// check; gateways of earlier releases never check.
         pub reaches_asker: Option<bool> = None,
         /// Milliseconds until the neighbour sends its next heartbeat on its own link to the node. The gateways that it
         /// proxies send their heartbeats just before that time, so that all heartbeats share one packet.

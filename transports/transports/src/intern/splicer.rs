@@ -192,7 +192,8 @@ impl BatchEncoder {
         }
     }
 
-    /// The table entries that a message needs, or `None` if the tables cannot take them.
+    /// Returns the table entries that must be added for a message, or `None` if they cannot be added without resetting
+    /// the tables.
     fn additions(
         &self,
         stamp: &BatchMessageStamp<'_>,
@@ -295,7 +296,7 @@ impl EncodedBatch<'_> {
         self.encoder.sent
     }
 
-    /// Appends the frame's MessagePack, for [`crate::codec::FrameWriter::put_encoded`].
+    /// Appends the frame's MessagePack encoding to `out`, for [`crate::codec::FrameWriter::put_encoded`].
     pub fn write(&self, out: &mut impl BufMut) {
         let encoder = &*self.encoder;
         let state = encoder.class != StreamClass::Telemetry;

@@ -97,7 +97,7 @@ pub(super) struct MeteredStream {
     /// Bytes that were already read from the stream, and are returned first.
     ahead: BytesMut,
     traffic: Arc<TrafficMeter>,
-    /// The stream accepts no more writes for now.
+    /// Whether a write has returned `Pending`, and no write has succeeded since.
     is_full: bool,
     /// Whether anything was written.
     has_begun: bool,

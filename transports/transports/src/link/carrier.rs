@@ -51,7 +51,7 @@ impl ProxyUplink {
         *self.0.passengers.borrow()
     }
 
-    /// Reserves a slot for one more relayed session; `None` if all are taken.
+    /// Reserves a slot for one more proxied link. Returns `None` if all slots are taken.
     pub fn board(&self) -> Option<ProxyUplinkPermit> {
         let has_place = self.0.passengers.send_if_modified(|passengers| {
             let has_place = *passengers < PROXIED_GATEWAYS_MAX;

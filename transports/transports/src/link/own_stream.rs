@@ -86,7 +86,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
                 drop(timeout(FAREWELL_TIMEOUT, writer.flush()).await);
                 return closed();
             }
-            // Backpressure: stop reading from a peer that does not read its pongs.
+            // Backpressure: stop reading from a peer that does not read the pongs sent to it.
             read = reader.next_as(|bytes| Ok(Some(bytes.clone()))), if has_room || !can_write => match read {
                 Ok(Some(bytes)) => match decode(&bytes) {
                     Ok(Some(Frame::Ping(Ping { stamp }))) => put(&mut writer, Pong { stamp }),

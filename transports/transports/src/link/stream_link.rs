@@ -26,7 +26,7 @@ use crate::limits::FRAME_BYTES_MAX;
 #[derive(Clone)]
 pub struct StreamLink(Arc<StreamLinkInner>);
 
-/// The other side of a link, as TLS identifies it.
+/// The other side of a link: its address, and the results of the TLS handshake.
 pub(super) struct LinkPeer {
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<CertificateDer<'static>>,
@@ -184,7 +184,8 @@ impl StreamLink {
         self.0.state.ended().await
     }
 
-    /// Waits until all written data has been sent, and the byte stream is closed.
+    /// Waits until the link's I/O task has finished, after it has tried to flush the written data and close the byte
+    /// stream. Returns at once before the welcome.
     pub(super) async fn gone(&self) {
         if self.0.multiplexer.get().is_some() {
             self.0.state.gone().await;

@@ -116,8 +116,8 @@ impl ServerHandle {
         self.serving.take_over();
     }
 
-    /// Takes a gateway's TCP connection from the REST listener, when both share a port. The connection is closed if the
-    /// queue is full.
+    /// Hands a gateway's TCP connection from the REST listener over to this server, when both share a port. The
+    /// connection is closed if the server's queue is full.
     pub fn hand_over(&self, connection: GatewayTcpConnection) {
         drop(self.handed_over.try_send(connection));
     }

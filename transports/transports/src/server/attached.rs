@@ -30,13 +30,15 @@ pub(super) enum DesiredAction {
         /// The last version sent.
         from: Version,
     },
-    /// The change does not follow the last version sent, or a fetch is under way: the missing part must be fetched.
+    /// The missing changes must be fetched, because the change does not follow the last version sent, or because an
+    /// attach or a fetch is pending.
     Fetch,
 }
 
 #[derive(Debug, Default)]
 struct AttachedTwin {
-    /// The gateway's `Stay` under which the twin is attached; `None` while the first attach is in progress.
+    /// The gateway's `Stay` under which the twin is attached; `None` if the twin is not attached, but an attach is in
+    /// progress.
     stay: Option<Stay>,
     /// The number of attaches in progress.
     attaching: u32,
@@ -48,7 +50,7 @@ struct AttachedTwin {
     queued: Option<u64>,
     /// Ticket of the fetch under way; a reply with another ticket is stale.
     fetching: Option<u64>,
-    /// The last fetch failed, and is retried at the next tick.
+    /// Whether the last fetch failed, and will be retried by the next call of `tick`.
     waiting: bool,
 }
 
@@ -222,7 +224,7 @@ impl AttachedTwins {
         true
     }
 
-    /// Completes a failed fetch. With `again`, it is retried at the next tick.
+    /// Completes a failed fetch. If `again` is true, the next call of `tick` retries the fetch.
     pub(super) fn failed(&mut self, fetch: &DesiredFetch, again: bool) {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return;

@@ -118,8 +118,8 @@ pub trait SessionBackend: Send + Sync + 'static {
         None
     }
 
-    /// Uses a linearizable read to confirm attaches that one gateway has repeated, without loading the twins. The
-    /// caller must submit each unconfirmed attach as a command.
+    /// Confirms with a linearizable read, without loading the twins, attaches that a gateway has repeated. The caller
+    /// must submit each unconfirmed attach as a command.
     fn confirm_attached(
         &self,
         attaches: Vec<RepeatedAttach>,
@@ -163,10 +163,10 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, device, how);
     }
 
-    /// Commits the outbox id and boot number of a verified hello, and opens the session. The boot number must be
-    /// greater than the committed number, or equal to it with the same nonce, which indicates a reconnect. Otherwise
-    /// the hello is refused, and the gateway needs a new outbox id. An older session of the same gateway is closed as
-    /// replaced.
+    /// Commits the outbox id and boot number of a verified hello, and opens the session. For the gateway's current
+    /// outbox, the boot number must be greater than the committed number, or equal to it with the same nonce, which
+    /// indicates a reconnect. Otherwise, or if the outbox was already replaced by another, the hello is refused and the
+    /// gateway needs a new outbox id. An older session of the same gateway is closed as replaced.
     fn open_session(
         &self,
         hello: VerifiedHello,

@@ -1,4 +1,5 @@
-//! Handles requests on the control stream: attach, detach, `DesiredReceived` and call results.
+//! Handles the frames that a gateway sends on the control stream of an open session: attaches, detaches,
+//! `DesiredReceived`, call results, feature requests, and frames about uplinks and surveys.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The node's side of credit: the grants to a stream, and the periodic check of a starved stream.
+//! The node's side of credit-based flow control: grants credit to a stream, and periodically rechecks a starved stream,
+//! which has no credit and no batch in flight.
 
 use std::sync::Arc;
 

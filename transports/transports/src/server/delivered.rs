@@ -40,9 +40,9 @@ pub(super) struct UnrecordedDeliveries {
 
 #[derive(Default)]
 struct DeliveryGenerations {
-    /// Notes that are not due yet. They become due at the next tick that leaves `due` empty.
+    /// Notes that are not due yet. They become due once a call of `take` finds or leaves `due` empty.
     fresh: DeliveredVersions,
-    /// Notes to submit at the next tick.
+    /// Notes that the next calls of `take` return for submission.
     due: DeliveredVersions,
 }
 
@@ -125,7 +125,7 @@ struct DeliveryAnswerSink {
 }
 
 impl AnswerSink for DeliveryAnswerSink {
-    /// Requeues a delivery if its twin refused the command with a retryable error.
+    /// Requeues a delivery if the command was refused with a retryable error and the twin is still attached.
     fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let (Err(refusal), Some((twin, version))) = (result, self.items.get(index)) else { return };
         if refusal.retry_after().is_none() {

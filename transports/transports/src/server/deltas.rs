@@ -100,7 +100,7 @@ impl DeltaQueue {
         true
     }
 
-    /// The next frame to write.
+    /// Removes and returns the next frame to write, if any.
     pub(super) fn take(&mut self) -> Option<DeltaFrame> {
         let frame = self.frames.pop_front()?;
         self.waiting_bytes -= frame.items.len();

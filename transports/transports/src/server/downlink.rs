@@ -96,7 +96,8 @@ impl SessionDownlink {
         self.deltas.lock().is_many = takes.desired_many;
     }
 
-    /// Records the session's number and owner. Called once the session is open, before any twin is attached.
+    /// Records the session's number, and the leader's site epoch, lineage and term. Called once the session is open,
+    /// before any twin is attached.
     pub(super) fn granted(&self, grant: &SessionGrant) {
         self.session.store(grant.session, Ordering::Relaxed);
         *self.owner.lock() = grant.owner;

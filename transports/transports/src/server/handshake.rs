@@ -21,7 +21,7 @@ pub(super) enum HandshakeError {
     Refused(SessionRefusal),
     /// A box requested enrolment instead of a session. Holds the answer to send to the box.
     Enrolment(Box<EnrolAnswer>),
-    /// The link failed.
+    /// The link failed, or the gateway closed the stream or the link.
     Gone,
 }
 
@@ -242,7 +242,8 @@ async fn by_certificate<B: SessionBackend>(
     Ok((key, shown.ends_at))
 }
 
-/// Adds the relaying gateway, if any, to a message for operators, since the address shown is the relay's.
+/// Adds the relaying gateway, if any, to a message for operators, since the peer address that operators see is the
+/// relaying gateway's.
 pub(super) fn with_relay(how: &str, carrier: Option<&GatewayId>) -> String {
     carrier.map_or_else(|| how.to_owned(), |carrier| format!("{how}; relayed by gateway {carrier}"))
 }

@@ -33,8 +33,8 @@ impl RelayedLinkAcceptor {
         self.carrier.until_left().await;
     }
 
-    /// Hands a relayed stream to the accept loop. Without a free slot the stream is dropped, and the proxied gateway
-    /// takes another route.
+    /// Hands a relayed stream to the accept loop. The stream is dropped if the link has no free slot or the accept
+    /// loop's queue is full; the proxied gateway then takes another route.
     pub(super) fn take(&self, by: &GatewayId, reader: FrameReader<RecvStream>, send: SendStream) {
         let Some(place) = self.carrier.board() else { return };
         let (recv, ahead) = reader.into_parts();

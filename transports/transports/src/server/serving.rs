@@ -1,4 +1,4 @@
-//! Whether the node currently serves gateways.
+//! Switches the node between serving gateways and refusing them as a standby.
 //!
 //! **Invariant:** no session outlives the serving period in which it began, even if the next period starts immediately.
 //! Each period has a cancellation token, and a connection takes the token that is current when it arrives. Between
@@ -166,13 +166,14 @@ impl std::fmt::Debug for ServingSwitch {
     }
 }
 
-/// The retry delay for one of `sessions` sessions that ended together, when the next active node is not known yet.
+/// The retry delay for session number `session`, out of `sessions` sessions that ended together, when the next active
+/// node is not known yet.
 pub(super) fn next_node_after(session: u64, sessions: u64) -> Duration {
     STANDBY_RETRY_AFTER + reconnect_delay(session, sessions)
 }
 
-/// The reconnect delay for one of `sessions` sessions that ended together, spread evenly so that they do not all
-/// reconnect at once.
+/// The reconnect delay for session number `session`, out of `sessions` sessions that ended together. The delays are
+/// spread evenly, so that the gateways do not all reconnect at once.
 pub(super) fn reconnect_delay(session: u64, sessions: u64) -> Duration {
     let sessions = sessions.max(1);
     spread(sessions).mul_f64((session % sessions) as f64 / sessions as f64)

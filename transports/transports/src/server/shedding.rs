@@ -15,8 +15,8 @@ use crate::limits::{OVERLOAD_ADMISSION_INTERVAL, OVERLOAD_HANDSHAKES, OVERLOAD_L
 pub(super) struct LoadShedder(Arc<Mutex<Overload>>);
 
 impl LoadShedder {
-    /// Whether to admit a new connection while `handshakes` others are in progress. Starts a probe unless one is
-    /// running.
+    /// Whether to admit a new connection while `handshakes` other handshakes are in progress. Starts a probe (the timer
+    /// whose lateness is measured) unless one is running.
     pub(super) fn admits(&self, handshakes: usize) -> bool {
         let now = Instant::now();
         let mut overload = self.0.lock();

@@ -35,7 +35,8 @@ struct SourceCounts {
     sessions: usize,
 }
 
-/// A connection slot, held until dropped.
+/// A slot for an unauthenticated connection, held until dropped. After `into_session`, it counts a session of the
+/// source instead.
 #[derive(Debug)]
 pub(super) struct HandshakeSlot {
     source: IpAddr,

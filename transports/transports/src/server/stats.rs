@@ -49,7 +49,7 @@ impl Drop for GaugeGuard<'_> {
 /// Counters of one server.
 #[derive(Debug, Default)]
 pub struct TransportStats {
-    /// Connections accepted by QUIC, authenticated or not.
+    /// QUIC connections that completed the TLS handshake, whether or not the gateway then authenticated.
     pub connections: Counter,
     /// QUIC Retry packets sent. They make clients validate their address while many connections are unauthenticated.
     pub retries: Counter,
@@ -122,7 +122,7 @@ impl TransportStats {
         self.refusals[code as usize].get()
     }
 
-    /// All codes with their counts.
+    /// Returns every refusal code with its count.
     pub fn refusals(&self) -> impl Iterator<Item = (RefusalCode, u64)> + '_ {
         RefusalCode::ALL.iter().map(|code| (*code, self.refused(*code)))
     }

@@ -104,8 +104,8 @@ struct UplinkStream {
 }
 
 impl UplinkStream {
-    /// Submits a batch's messages in order. The interned ids and paths of the whole batch are resolved first, so that a
-    /// batch which violates the protocol changes nothing.
+    /// Submits a batch's messages in order. The interned ids and paths of the whole batch are resolved first, so that
+    /// no message is submitted from a batch that violates the protocol.
     fn submit<B: SessionBackend>(
         &mut self,
         session: &Arc<ServerSession<B>>,

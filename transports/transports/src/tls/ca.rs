@@ -1,5 +1,5 @@
-//! Loads the CA's certificate and key files. Creates them if they are missing and either no gateway trusts an earlier
-//! CA or the operator asked for a new CA.
+//! Loads the CA's certificate and key files. If they are missing, creates a new CA, provided that no gateway trusts an
+//! earlier CA or that the operator asked for a new CA.
 
 use std::fs;
 use std::io;
@@ -30,8 +30,8 @@ pub enum MissingCaPolicy {
     /// Opening fails, because gateways trust only the missing CA.
     IsRefused,
     /// The operator asked for a new CA (`--new-ca`). If the directory's own CA is still there, opening fails, so that
-    /// the flag cannot stay in a service file and silently replace a CA that is lost later. A foreign CA in the
-    /// directory is adopted as the new one.
+    /// the flag cannot stay in a service file and silently replace a CA that is lost later. If the directory contains a
+    /// different CA, that CA is adopted as the directory's own.
     IsGivenUp,
 }
 

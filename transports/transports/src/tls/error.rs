@@ -128,7 +128,8 @@ pub enum TlsError {
         /// The reason why the key could not be unsealed.
         why: UnsealError,
     },
-    /// A certificate and its key are invalid, or do not match.
+    /// A certificate chain or its key is invalid, the chain has expired or is not valid yet, or the key does not match
+    /// the certificate.
     #[error("{path} {message}; keeping the current certificate")]
     Pair {
         /// The path of the unusable certificate or key file.
@@ -136,7 +137,7 @@ pub enum TlsError {
         /// The reason why the certificate and key cannot be used.
         message: String,
     },
-    /// `ca.pem` is gone.
+    /// `ca.pem` is missing or empty at a reload.
     #[error("{path} is missing: restore it; keeping the current certificate")]
     CaMissing {
         /// The expected path of the CA's file.

@@ -39,7 +39,8 @@ impl std::fmt::Debug for NodeKey {
 }
 
 impl NodeKey {
-    /// Loads the key from a data directory, or creates it there. With a `seal`, the key file is sealed.
+    /// Loads the key from a data directory, or creates it there. If `seal` is given, the key file is stored encrypted
+    /// with that cipher.
     pub fn load_or_create(dir: &Path, seal: Option<&CaKeyCipher>) -> Result<Self, TlsError> {
         let path = dir.join(NODE_KEY_FILE);
         let failed = |source| TlsError::File { path: path.clone(), source };

@@ -1,9 +1,10 @@
 //! Encryption of the CA's key at rest, under a key that is not in the data directory. So the disk alone is not enough
 //! to impersonate the node.
 //!
-//! A sealed key is one line of text: a marker, the format's version, and three base64-encoded parts. The parts are a
-//! salt, a check value that distinguishes a wrong key from a damaged file, and the PEM text encrypted with AES-256-GCM.
-//! Each sealing derives a new key from a fresh salt, so the fixed nonce is never reused with the same key.
+//! A sealed key is one line of text: a marker, the format's version, and the base64 encoding of three concatenated
+//! parts. The parts are a salt, a check value that distinguishes a wrong key from a damaged file, and the PEM text
+//! encrypted with AES-256-GCM. Each sealing derives a new key from a fresh salt, so the fixed nonce is never reused
+//! with the same key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub enum UnsealError {
          needs new credentials)"
     )]
     KeyMissing,
-    /// The file was sealed with another key.
+    /// The file was sealed with a different state key.
     #[error(
         "is encrypted with a different state key: provide the matching state key, or restore this node's own \
          ca.key, from a backup if necessary"

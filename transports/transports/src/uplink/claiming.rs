@@ -17,8 +17,8 @@ pub const CLAIM_TURN: Duration = Duration::from_millis(300);
 pub const YOUNG_FOR: Duration = Duration::from_secs(60);
 /// How long a pinned gateway must have been connected before it takes the uplink from a working holder.
 pub const PINNED_AFTER: Duration = Duration::from_secs(60);
-/// Shortest pause after a refused claim. A gateway claims twice in quick succession, and the pause after each such pair
-/// of claims doubles.
+/// Minimum delay after a refused claim of the uplink. A gateway claims twice in quick succession, and the delay after
+/// each such pair of claims doubles.
 pub const CLAIM_AGAIN_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a claim that was not granted.
 pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ pub struct UplinkKnowledge<'a> {
 pub enum WantedRoute<'a> {
     /// The gateway's own link to the node.
     Own,
-    /// The route through this neighbour.
+    /// A link relayed through this neighbour.
     Through(&'a Neighbour),
     /// Keep the current route for now, until more is known.
     Same,

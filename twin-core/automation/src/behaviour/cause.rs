@@ -42,7 +42,7 @@ pub enum CauseKind {
     Reminder,
     /// A twin or a back office has sent a message.
     Message,
-    /// A caller waits for a reply.
+    /// A call has arrived, whose caller waits for a reply.
     Call,
     /// A method that the behaviour has invoked has ended.
     Method,
@@ -110,7 +110,7 @@ pub enum BehaviourCause {
     Message(Box<Message>),
     /// A message that this twin sent was returned as undeliverable.
     Undeliverable(Box<Message>),
-    /// A caller waits for a reply. Never in a mailbox.
+    /// A call has arrived, whose caller waits for a reply. Calls are never stored in a mailbox.
     Call(Box<Call>),
     /// A method that the behaviour has invoked has ended.
     Method(Box<MethodOutcome>),
@@ -208,7 +208,8 @@ impl MailItem {
 }
 
 impl BehaviourCause {
-    /// The entry that a behaviour's `on` must list to receive this cause, if any.
+    /// The entry that a behaviour's `on` must list to receive this cause. `None` for an undeliverable message, which
+    /// needs no entry.
     pub const fn kind(&self) -> Option<CauseKind> {
         Some(match self {
             Self::Change { section, .. } => *section,

@@ -32,7 +32,7 @@ pub struct LimitPair {
     pub tag: Option<String>,
     /// Whether the twin has the tag that `tag` names.
     pub has_own: bool,
-    /// The present reading is beyond the limit.
+    /// Whether the current reading is beyond the limit.
     pub is_exceeded: bool,
     /// Weaknesses of the definitions that are not lapses.
     pub warnings: Vec<String>,
@@ -128,7 +128,8 @@ impl Definitions {
 }
 
 impl Subject<'_> {
-    /// A pair for each side of each binding limit. `judged` are the pairs of the twin's rules.
+    /// Returns a pair for each side of each binding limit that applies to the twin. If the twin has no binding limit,
+    /// returns the result of `stray_pair` instead. `judged` holds the pairs of the twin's rules.
     pub(super) fn limit_pairs(&self, judged: &[CoveragePair]) -> Vec<CoveragePair> {
         if self.limits.is_empty() {
             return self.stray_pair().into_iter().collect();
@@ -189,7 +190,8 @@ impl Subject<'_> {
     }
 
     /// Returns a pair with a lapse if the device is on the device list and reports a property that has a binding limit
-    /// in some template, but the device's name matches no template.
+    /// in some template, but the device's name matches no template. Returns `None` if an alarm rule with a `where`
+    /// selects the twin.
     fn stray_pair(&self) -> Option<CoveragePair> {
         let mut reported = self.definitions.limited.iter().filter(|_| self.twin.applied("row").is_some());
         let (property, template) = reported.find_map(|property| {

@@ -12,7 +12,7 @@ use crate::fields::Selector;
 
 const MEMBERS: [&str; 9] =
     ["where", "on", "fromSites", "fromGateways", "run", "script", "language", "sha256", PREVIOUS];
-/// The member that holds the version before the last edit.
+/// The body's member that holds the behaviour's version from before the last edit.
 const PREVIOUS: &str = "previous";
 /// The entry of `fromSites` that allows all sites.
 const ALL_SITES: &str = "*";

@@ -70,7 +70,8 @@ impl Definitions {
     /// Parses all definitions of a set.
     ///
     /// # Errors
-    /// A definition is invalid, or a rule reads a property that a rule writes.
+    /// A definition is invalid, a rule reads a desired property that a rule writes, or there is more than one e-mail
+    /// sink.
     pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
         all.restored_revision = set.restored_revision;
@@ -153,12 +154,12 @@ impl Definitions {
         self.selected_series(twin).any(|series| series.number == number && is_expected(series))
     }
 
-    /// Does the series with this number select all twins?
+    /// Returns true if the series with this number selects all twins.
     pub fn selects_all(&self, number: u64) -> bool {
         self.series.iter().any(|series| series.number == number && series.selects_all())
     }
 
-    /// Does a series with `keep` or `decimals` select the twin?
+    /// Returns true if a series with `keep` or `decimals` selects the twin.
     pub fn has_kept_series(&self, twin: TwinFields<'_>) -> bool {
         self.selected_series(twin).any(|series| series.blocks.is_some())
     }
@@ -194,7 +195,7 @@ impl Definitions {
         self.series.iter().filter(move |series| series.selects(twin)).take(TWIN_SERIES_MAX)
     }
 
-    /// Is there a rule, a series or a binding limit?
+    /// Returns true if at least one rule, series or binding limit is defined.
     pub fn has_monitoring(&self) -> bool {
         !self.rules.is_empty() || !self.series.is_empty() || self.has_binding_limit()
     }
@@ -257,12 +258,13 @@ impl Definitions {
         self.series.iter().map(|series| series.number)
     }
 
-    /// The series that are stored in blocks, by number.
+    /// The number and layout of each series that is stored in blocks.
     pub fn block_layouts(&self) -> impl Iterator<Item = (u64, BlockLayout)> {
         self.series.iter().filter_map(|series| Some((series.number, series.blocks?)))
     }
 
-    /// The longest time for which a series keeps its points.
+    /// The longest retention time among the series that are stored in blocks, in milliseconds; 0 if there is no such
+    /// series.
     pub fn longest_keep_ms(&self) -> u64 {
         self.block_layouts().map(|(_, layout)| layout.keep_ms).max().unwrap_or(0)
     }
@@ -275,7 +277,8 @@ impl Definitions {
     /// Checks a change of `tags` or `desired` against all filters.
     ///
     /// # Errors
-    /// A violation whose code is [`FILTER_CODE_PREFIX`](super::FILTER_CODE_PREFIX) and the filter's name.
+    /// A filter refuses the change. The violation's code is [`FILTER_CODE_PREFIX`](super::FILTER_CODE_PREFIX) followed
+    /// by the filter's name.
     pub fn check_filters(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         self.filters.iter().try_for_each(|filter| filter.check(before, after))
     }

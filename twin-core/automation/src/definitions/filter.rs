@@ -21,7 +21,7 @@ pub(crate) struct Filter {
     pub(super) selector: Selector,
     tags: Option<Schema>,
     desired: Option<Schema>,
-    /// The condition, and its text for messages.
+    /// The `require` condition, and its source text for error messages.
     require: Option<(Condition, String)>,
 }
 

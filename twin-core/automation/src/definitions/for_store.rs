@@ -38,14 +38,14 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
 }
 
 impl StoredDefinition {
-    /// Does the definition run on the stores' boxes, and not in the cluster?
+    /// Returns true if the definition runs on the stores' boxes rather than in the cluster.
     pub fn runs_in_store(&self) -> bool {
         self.body.as_object().and_then(|members| members.get("run")).and_then(Value::as_str) == Some("store")
     }
 }
 
 impl StoreDefinition {
-    /// Parses the definition, if it is a behaviour.
+    /// Parses the definition as a behaviour. Returns `None` if it is of another kind or is invalid.
     pub fn behaviour(&self) -> Option<Behaviour> {
         let mut catalog = StoreCatalog::default();
         catalog.add(self.clone()).ok()?;

@@ -78,7 +78,7 @@ impl StoredDefinition {
         messages.is_some_and(|members| members.contains_key("history"))
     }
 
-    /// Is this a template with `messages`, which an earlier release cannot parse?
+    /// Returns true if this is a template with `messages`, which earlier releases cannot parse.
     pub fn has_messages(&self) -> bool {
         self.kind == DefinitionKind::Template
             && self.body.as_object().is_some_and(|members| members.contains_key("messages"))

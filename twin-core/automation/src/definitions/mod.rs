@@ -1,4 +1,4 @@
-//! Rules, filters, series, sinks and templates, in their stored and compiled forms.
+//! Definitions, such as rules, filters, series, sinks, behaviours and templates, in their stored and compiled forms.
 
 mod behaviour;
 mod compiled;

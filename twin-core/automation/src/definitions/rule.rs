@@ -54,7 +54,7 @@ pub struct Rule {
     pub(crate) when: Option<String>,
     pub(crate) until: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
-    /// The severity of the rule's alarm.
+    /// The severity of the rule's alarm; `None` if the rule has no alarm.
     pub severity: Option<Severity>,
     /// Overrides coverage. If `true`, every selected twin must have the values that `when` reads. If `false`, coverage
     /// ignores the rule.
@@ -69,7 +69,7 @@ pub(crate) enum Trigger {
     Silence { for_ms: u64 },
 }
 
-/// A desired property that a rule writes. Null removes it.
+/// A desired property that a rule writes. A null `value` removes the property.
 #[derive(Clone, Debug)]
 pub(crate) struct RuleProperty {
     pub(crate) path: Path,
@@ -78,7 +78,7 @@ pub(crate) struct RuleProperty {
 }
 
 impl Rule {
-    /// Does the rule open an alarm?
+    /// Returns true if the rule opens an alarm.
     pub const fn has_alarm(&self) -> bool {
         self.severity.is_some()
     }
@@ -99,8 +99,8 @@ impl Rule {
         self.when.clone().or_else(|| self.threshold()?.text(twin))
     }
 
-    /// Returns true if the coverage audit checks the rule. A rule that reads only tags or desired values does not
-    /// depend on the device, and is not checked.
+    /// Returns true if the coverage audit checks the rule. It skips rules that have no alarm, rules whose `required` is
+    /// `false`, and rules whose `when` reads only tags or desired values and so does not depend on the device.
     pub fn is_audited(&self) -> bool {
         let reads_device = match &self.trigger {
             Trigger::Condition { when, .. } => when.paths().any(|(kind, _)| kind == SectionKind::Reported),
@@ -160,7 +160,8 @@ impl Rule {
         Ok(rule)
     }
 
-    /// Does the rule's `where`, or its watch, select the twin?
+    /// Returns true if the rule's `where` selects the twin. For a rule generated from a watch, the watch must also
+    /// apply to the twin.
     pub fn selects(&self, twin: TwinFields<'_>) -> bool {
         let is_watched = |threshold: &Threshold| matches!(twin, TwinFields::Site(_)) || threshold.limit(twin).is_some();
         self.selector.selects(twin) && self.threshold().is_none_or(is_watched)
@@ -189,7 +190,7 @@ impl Rule {
         }
     }
 
-    /// Does a report carry a value that the rule reads?
+    /// Returns true if the report carries a value that the rule reads.
     pub(crate) fn reads_any(&self, report: &twin_core::report::PackedReport) -> bool {
         let mut read = self.reads().filter(|(kind, _)| *kind == SectionKind::Reported);
         read.any(|(_, path)| report.paths().any(|written| written.covers(path)))

@@ -66,7 +66,7 @@ impl Schedule {
         Ok(Some(Self { periods }))
     }
 
-    /// Is a local time, in seconds since 1970, within a period?
+    /// Returns true if a local time, in seconds since 1970, is within one of the periods.
     pub fn contains(&self, local_s: i64) -> bool {
         self.periods.iter().any(|(start_s, length_s)| since(*start_s, local_s) < *length_s)
     }

@@ -81,7 +81,8 @@ impl Series {
         !self.is_watched_only && !self.selector.is_some()
     }
 
-    /// Is the value plausible for the watched property? A probe's error code must not be recorded as a temperature.
+    /// Returns true if the value is plausible for the watched property, or no limit applies to the twin. A probe's
+    /// error code must not be recorded as a temperature.
     pub(crate) fn is_plausible(&self, value: Scalar<'_>, twin: TwinFields<'_>) -> bool {
         self.watched.as_ref().and_then(|property| property.of(twin)).is_none_or(|limit| limit.is_plausible(value, twin))
     }
@@ -92,7 +93,7 @@ impl Series {
 }
 
 impl StoredDefinition {
-    /// Is this a series whose points are stored in blocks, which earlier releases cannot read?
+    /// Returns true if this is a series whose points are stored in blocks, which earlier releases cannot read.
     pub fn uses_blocks(&self) -> bool {
         self.kind == DefinitionKind::Series && (self.has_member("keep") || self.has_member("decimals"))
     }
@@ -117,7 +118,7 @@ impl StoredDefinition {
         Ok(())
     }
 
-    /// Does the body have this member?
+    /// Returns true if the body has this member.
     pub fn has_member(&self, name: &str) -> bool {
         self.body.as_object().is_some_and(|members| members.contains_key(name))
     }

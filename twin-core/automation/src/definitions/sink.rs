@@ -285,12 +285,13 @@ impl Sink {
         self.selector.selects(fields)
     }
 
-    /// Does the sink send only the messages of notification policies?
+    /// Returns true if the sink has nothing in `send` or `readings`, like a sink that only notification policies use.
+    /// Always true for e-mail and heartbeat sinks.
     pub const fn is_for_policies(&self) -> bool {
         self.send.is_empty() && self.readings.is_empty()
     }
 
-    /// Does the sink send alarms?
+    /// Returns true if the sink sends alarms.
     pub fn sends_alarms(&self) -> bool {
         self.send.contains(&ItemKind::Alarm)
     }

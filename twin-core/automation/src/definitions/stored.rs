@@ -38,7 +38,7 @@ pub enum DefinitionKind {
     Sink,
     /// Runs the user's code.
     Behaviour,
-    /// Gives people a scope in some sites. `twin-people` parses it.
+    /// Grants people a permission scope in a set of sites. `twin-people` parses the definition.
     Role,
     /// The settings of sign-in. `twin-people` parses them.
     SignIn,
@@ -94,7 +94,7 @@ record! {
         pub revision: u64,
         /// The JSON that the user sent, without secrets.
         pub body: Value,
-        /// The destination of a sink.
+        /// The destination and credentials of a sink, or the identity provider and secrets of the sign-in settings.
         pub target: Option<SinkTarget>,
         /// Why a sink is paused.
         pub paused: Option<String>,
@@ -114,7 +114,7 @@ record! {
         /// The revision at the last restore or recovery. Revision numbers below this one do not reliably show which
         /// edits a twin has seen.
         pub restored_revision: u64 = 0,
-        /// Whether the named feature `coverage` is on.
+        /// The level of the named feature `coverage`.
         pub coverage: Coverage = Coverage::Off,
         /// Former versions of the templates whose `min` or `max` was edited, each with the time until which it applied,
         /// oldest first.
@@ -161,7 +161,8 @@ impl DefinitionSet {
     /// Creates or replaces a definition. Putting the same definition again changes nothing.
     ///
     /// # Errors
-    /// The body is invalid, conflicts with a rule, or exceeds a limit.
+    /// The body is invalid, conflicts with another definition, would discard a series' stored points, or exceeds a
+    /// limit.
     pub fn put(
         &mut self,
         kind: DefinitionKind,

@@ -305,7 +305,7 @@ impl Definitions {
             && messages.as_ref().is_some_and(|map| map.values.reported.contains_key(&**name))
     }
 
-    /// Is the twin selected by a template that has an `id` or a `where`?
+    /// Returns true if a template that has an `id` or a `where` selects the twin.
     pub(crate) fn has_own_template(&self, id: &TwinId, twin: TwinFields<'_>) -> bool {
         let mut specific = self.templates.iter().filter(|one| one.pattern.is_some() || one.selector.is_some());
         specific.any(|template| template.selects_fields(id, twin))

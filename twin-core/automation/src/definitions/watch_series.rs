@@ -70,7 +70,7 @@ impl DefinitionSet {
         definition.kind == DefinitionKind::Series && self.watch_series.contains(&definition.number)
     }
 
-    /// Refuses to delete the series of a watch, unless another series stored in blocks can replace it.
+    /// Refuses to delete the series of a watch, unless another series can record the watched property instead.
     pub fn check_removal(&self, kind: DefinitionKind, name: &DefinitionName) -> Result<(), Refusal> {
         let Some(removed) = self.get(kind, name).filter(|stored| self.is_series_of_watch(stored)) else {
             return Ok(());

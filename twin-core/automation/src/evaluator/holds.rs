@@ -1,7 +1,7 @@
 //! Decides what a rule writes when it starts or ends, and which rule holds each property.
 //!
 //! **Invariant:** a rule writes only at its transitions, and a property has at most one holder: the first active rule
-//! by name. A property that another writer has changed in the meantime is left alone when the rule ends.
+//! in name order. When a rule ends, it skips any property that another writer has changed since the rule's write.
 
 use twin_core::numbers::Version;
 use twin_core::path::Path;

@@ -1,8 +1,9 @@
-//! Distinguishes a recovery from an edit: a rule has recovered only if it ends under the same limits under which its
-//! condition last held.
+//! Distinguishes a recovery from an edit: a rule has recovered only if its limits are unchanged since its condition
+//! last held.
 //!
-//! The cause of the turn that ends the rule cannot distinguish the two, since an edit may not be evaluated until the
-//! device's next report. The cell makes this decision for store rules too, so agents need no upgrade.
+//! The event that triggers the turn in which the rule ends cannot distinguish the two, since an edit may not be
+//! evaluated until the device's next report. The cell makes this decision for store rules too, so agents need no
+//! upgrade.
 
 use serde::{Deserialize, Serialize};
 use twin_core::json::to_compact;

@@ -85,7 +85,7 @@ impl EndedTurn {
     pub const STALE: Self = Self { end: TurnEnd::Stale, response: None, invocation: None };
 }
 
-/// The changes made at the end of a turn.
+/// The effect of a finished turn on the twin's saved state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnEnd {
     /// No changes, because the twin or the behaviour has changed meanwhile. The code must run again.
@@ -104,7 +104,7 @@ impl BehaviourRun {
         self.writes.0 >= DESIRED_WRITES_MAX && now < self.writes.1
     }
 
-    /// Has the cell been notified of an alarm or a failure, which an operator may clear?
+    /// Returns true if the cell has been notified of an open alarm or a failure, either of which an operator may clear.
     pub fn has_alarm(&self) -> bool {
         self.failed_in.is_some() || self.alarms.iter().any(|(_, severity)| severity.is_some())
     }
@@ -317,7 +317,7 @@ impl StoreTwin {
         self.behaviour = Some(run);
     }
 
-    /// Resends the opened and cleared alarms that the cell has lost. Returns whether an edit was queued.
+    /// Resends the alarm openings and clearings that the cell has lost. Returns whether an edit was queued.
     ///
     /// Called after a successful turn, so that the code has seen a current message from the device.
     fn repeat_disputed_alarms(&mut self, site: &StoreSite, run: &mut BehaviourRun) -> bool {

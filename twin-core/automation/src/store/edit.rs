@@ -298,8 +298,8 @@ impl Edit {
         check_ops(&ops, SectionKind::Desired).map_err(|violation| Overruling::new("invalid", violation))
     }
 
-    /// Checks that all properties are editable, and keep their types. A rule may change a type, and may always release
-    /// the properties that it holds.
+    /// Checks that all properties are editable, and keep their types. A rule may change a type, and the firing that
+    /// ends a rule always passes, so that the rule can release its properties.
     pub(crate) fn check_policy(&self, policy: &EditPolicy) -> Result<(), Overruling> {
         if self.firing().is_some_and(|firing| !firing.is_active) {
             return Ok(());
@@ -327,7 +327,8 @@ impl Edit {
     pub(crate) fn conflict(&self, desired: &Value) -> Option<&PropertyEdit> {
         self.changes.iter().find(|change| match lookup(desired, &change.path) {
             Some(now) => *now != change.from && *now != change.to,
-            // A rule replaces a parent that is not an object, as it does in the cluster.
+            // An ancestor is not an object. This is a conflict, except for a rule, which overwrites the ancestor as it
+            // does in the cluster.
             None => self.firing().is_none(),
         })
     }

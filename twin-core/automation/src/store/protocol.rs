@@ -94,7 +94,8 @@ pub enum BoxResponse {
         /// Each twin's index in `distinct`.
         indexes: Vec<Option<usize>>,
     },
-    /// The time until which the twin was watched in the site, according to the site's record; `None` if it never was.
+    /// The end of the twin's latest tenure in the site during which a series or rule monitored it; `None` if the site's
+    /// record has no such tenure.
     FormerReadings(Option<WallTime>),
 }
 
@@ -145,12 +146,12 @@ record! {
     /// The settings that apply to all twins of a site.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct SiteTerms {
-        /// The revision of the definition set; zero while the site has no edit policy and the cluster has no store
-        /// rule.
+        /// The revision of the definition set; zero while the site has no edit policy and the cluster has no store rule
+        /// or store behaviour.
         pub revision: u64,
         /// The site's policy.
         pub policy: EditPolicy,
-        /// The site's tokens of scope `edit`.
+        /// The site's tokens of scope `edit`. Empty if the policy makes no property editable.
         pub tokens: Vec<EditToken>,
         /// The cell's wall-clock time when it sent the terms.
         pub sent_at: Option<WallTime> = None,

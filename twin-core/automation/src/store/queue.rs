@@ -25,7 +25,7 @@ enum Saved {
     Verdict,
 }
 
-/// An edit that a box has made.
+/// An edit in a box's queue, with its verdict and save state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct QueuedEdit {
     /// The edit.
@@ -64,8 +64,8 @@ pub struct EditQueue {
     shown: Option<Value>,
     version: u64,
     revision: u64,
-    /// The revision at which the overlay last changed or was removed. Since then, revisions have increased in step with
-    /// versions.
+    /// The revision at which the overlay was last recomputed or removed. Since then, revisions have increased in step
+    /// with versions of the committed `desired`.
     plain_from: u64,
     /// The device's answers to the current revision, held back until that revision corresponds to a committed version.
     held: Vec<DeviceAnswer>,
@@ -92,7 +92,7 @@ impl EditQueue {
         self.edits.iter().filter(|queued| queued.verdict.is_none()).count()
     }
 
-    /// The edit to send next.
+    /// The edit to send next, once that edit and all earlier verdicts are saved.
     pub fn next(&self) -> Option<&Edit> {
         let first = self.edits.iter().find(|queued| queued.saved != Saved::Verdict)?;
         (first.saved == Saved::Edit && first.verdict.is_none()).then_some(&first.edit)

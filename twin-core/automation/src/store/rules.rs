@@ -49,7 +49,7 @@ pub(super) struct Evaluation {
     heard: Vec<(Path, Value)>,
     #[serde(skip)]
     heard_at: HeardAt,
-    /// The rules have not seen the latest values.
+    /// Whether the values or rules have changed since the last evaluation.
     #[serde(skip)]
     has_changes: bool,
     /// A rule's condition holds, but the current time is outside the rule's `during` periods.
@@ -114,7 +114,7 @@ impl StoreTwin {
         self.evaluation.has_changes = true;
     }
 
-    /// Stores the values that the rules read, taken from a report's merge patch.
+    /// Extracts from a report's merge patch the values that the rules read, and stores them.
     pub fn hear(&mut self, site: &StoreSite, patch: &Value) {
         for (path, value) in self.read_values(site, patch) {
             self.evaluation.heard.retain(|(other, _)| other != path);
@@ -201,8 +201,8 @@ impl StoreTwin {
                         self.evaluation.is_overtaken |= is_active && assignment.has_other_editor;
                         of_cell
                     }
-                    // Nodes of earlier releases do not report flapping, so the box would resend the firing after each
-                    // sync.
+                    // Nodes of earlier releases do not report flapping. Keep the box's own flag, or the box would
+                    // resend the firing after each sync.
                     Some(own) if assignment.alarms.is_none() => RuleRun { is_flapping: own.is_flapping, ..of_cell },
                     _ => of_cell,
                 });

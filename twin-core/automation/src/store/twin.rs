@@ -56,7 +56,7 @@ impl StoreTwin {
     }
 
     /// Queues a merge patch of `desired` as an edit. If the author has used the idempotency key before, returns the
-    /// earlier edit's id.
+    /// earlier edit's id, or refuses the edit if its values differ.
     ///
     /// If `revision` is set, the edit is refused unless that revision is still current.
     pub fn edit(

@@ -65,7 +65,7 @@ impl Turn<'_, '_> {
         }
     }
 
-    /// Opens an alarm of a rule or of the system as of `at`, unless it is open.
+    /// Opens an alarm of a rule, a behaviour or the system as of `at`, unless it is already open.
     pub(super) fn open_alarm(
         &mut self,
         source: AlarmSource,
@@ -84,8 +84,8 @@ impl Turn<'_, '_> {
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Opened, Box::new(alarm)));
     }
 
-    /// Clears an alarm of a rule or of the system as of `at`, if it is open. An `ending` of `None` means that the
-    /// reason is unknown.
+    /// Clears an alarm of a rule, a behaviour or the system as of `at`, if it is open. An `ending` of `None` means that
+    /// the reason is unknown.
     pub(super) fn clear_alarm(
         &mut self,
         source: AlarmSource,
@@ -170,7 +170,7 @@ impl Turn<'_, '_> {
         cleared
     }
 
-    /// Adds an alarm to the twin's latest alarms, which observers and the summary of sites read. Returns its number.
+    /// Adds an alarm to the twin's latest alarms, which observers and site summaries read. Returns the alarm's number.
     fn publish(&mut self, name: &str, severity: Severity, payload: Value, raised_at: WallTime) -> u64 {
         let gateway =
             GatewayName::new(CLUSTER_GATEWAY).unwrap_or_else(|error| unreachable!("the name is valid: {error}"));

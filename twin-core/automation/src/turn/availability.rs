@@ -1,4 +1,4 @@
-//! Alarms that a device's declared availability opens without any rule.
+//! Alarms that open because of a device's declared availability, without any rule.
 //!
 //! **Invariant:** one cause opens one alarm. A device that is offline together with other devices joins its site's
 //! outage, and raises no alarm of its own.

@@ -50,7 +50,7 @@ impl TwinBehaviour<'_> {
         self.state.as_deref().filter(|state| state.number == behaviour.number)
     }
 
-    /// The earliest time at which merged changes are posted or an invocation expires.
+    /// The earliest time at which merged changes must be posted to the mailbox or an invocation expires.
     pub(super) fn deadline(&self) -> Option<SiteTime> {
         let state = self.state.as_deref()?;
         state.invocations.iter().map(|open| open.until).chain(state.merged_until).min()
@@ -207,7 +207,7 @@ impl TwinBehaviour<'_> {
             write_patch(turn, behaviour, patch)?;
         }
 
-        // Nothing is refused from here on.
+        // This function cannot fail from here on, so the output is never applied in part.
         let is_counted = is_report && desired_version(turn) != version_before;
         self.count_turn(turn, &output, is_counted);
         apply_alarms(turn, output.clear.as_ref(), output.alarm);

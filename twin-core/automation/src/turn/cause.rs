@@ -10,7 +10,7 @@ use twin_core::twin::Twin;
 use super::availability::DeclaredTimes;
 use super::messages::Message;
 
-/// The facts about one command that automation acts on.
+/// The parts of one command that automation acts on: its report, message, availability declaration and timing.
 pub(super) struct Cause {
     pub(super) report: Option<Report>,
     /// A late reading, which the twin has not applied.
@@ -21,7 +21,8 @@ pub(super) struct Cause {
     pub(super) provenance: Provenance,
     /// How long ago the device was alive, if the command is evidence of that.
     pub(super) evidence_age_ms: Option<u64>,
-    /// Set if the gateway has declared the device's availability, or has released the device.
+    /// Set if the command declares the device's availability, detaches the device, or attaches it over a direct
+    /// connection.
     pub(super) declared: Option<DeclaredTimes>,
     /// The command is so large that its log entry has no room for the effects of rules.
     pub(super) is_large: bool,

@@ -1,7 +1,7 @@
 //! Judges the edits of boxes, and tells a box which definitions select a twin.
 //!
-//! **Invariant:** an edit's mark, values, history entry, alarms and record are committed in one entry. A repeated edit
-//! changes nothing.
+//! **Invariant:** an edit's mark, values, history entry, alarms and `EditRecord` are committed in one log entry. A
+//! repeated edit changes nothing.
 
 use twin_core::alarm::Severity;
 use twin_core::history::Author;
@@ -28,7 +28,7 @@ use crate::store::{
 
 const OVERRULED_ALARM: &str = "edit-overruled";
 
-/// The marks by which a twin recognises the edits that it has already judged.
+/// The marks that deduplicate edits. Each mark records the latest judged edit from one run of a box.
 pub(super) struct Edits<'t> {
     pub(super) marks: Tracked<'t, Vec<EditMark>>,
 }

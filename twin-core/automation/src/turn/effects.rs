@@ -15,7 +15,7 @@ use crate::record::Note;
 use crate::store::EditRecord;
 use crate::time::SiteTime;
 
-/// The cell, as a turn sees it.
+/// The cell's state and services that a turn can use.
 pub trait Environment {
     /// Reads a site's clock.
     fn site_time(&self, site: &SiteId) -> SiteTime;
@@ -112,7 +112,7 @@ pub struct TurnCounts {
     pub alarms_opened: u64,
     /// Reminders that fired.
     pub reminders_fired: u64,
-    /// Turns of behaviours that ended.
+    /// Behaviour turns that finished, including failed turns but not read-only calls.
     pub behaviour_turns: u64,
     /// Turns of behaviours that failed.
     pub behaviour_failures: u64,

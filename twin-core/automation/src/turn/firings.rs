@@ -150,8 +150,8 @@ fn change_of(turn: &Turn<'_, '_>, sent: &Edit, path: &Path, to: &Value, desired:
     PropertyEdit { path: path.clone(), from: seen.map_or(current, |seen| &seen.from).clone(), to: to.clone() }
 }
 
-/// Opens and immediately clears the alarm of a firing from a former gateway or a removed rule, since nothing else would
-/// ever end that alarm.
+/// Opens and immediately clears the alarm of a firing whose gateway no longer serves the twin, or whose rule no longer
+/// applies to it, since nothing else would ever end that alarm.
 fn record_past_alarm(turn: &mut Turn<'_, '_>, firing: &Firing) {
     let name = firing.name.as_str();
     if let Some(severity) = firing.severity.filter(|severity| firing.is_active && *severity > Severity::Info)

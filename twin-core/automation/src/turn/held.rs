@@ -1,8 +1,8 @@
 //! Keeps the values of active rules out of data that outlives the rules: copies of a twin, and the old values that a
 //! change records for a revert.
 //!
-//! **Invariant:** such a copy or old value contains the value that the property would have after the rule ends. A
-//! revert returns a property to its active rule.
+//! **Invariant:** such a copy or old value contains the value that the property would have after the rule ends. If the
+//! rule is still active at a revert, the revert writes the rule's value, and the rule holds the property again.
 
 use serde::{Deserialize, Serialize};
 use twin_core::command::TwinCommand;

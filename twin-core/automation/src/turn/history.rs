@@ -65,8 +65,8 @@ pub(super) fn guard_alarms(
         if !rule.reads_any(report) {
             recoveries.extend(running.copied());
         } else if !is_redated {
-            // This check spares ordinary backlogs, whose reports are never older than the reading that started the
-            // rule. Store rules are exempt: the box itself ends them, and the box's firings can arrive before its
+            // Reports in an ordinary backlog are not marked, since they are never older than the reading that started
+            // the rule. Store rules are exempt: the box itself ends them, and the box's firings can arrive before its
             // reports.
             let started_at = alarm.opened_at.minus_ms(for_ms(rule) + LATE_READING_MS);
             is_history |=
@@ -74,7 +74,8 @@ pub(super) fn guard_alarms(
         } else if would_end() {
             let since = running.map_or(measured_at, |(_, since)| *since);
             recoveries.push((alarm.number, since));
-            // Timestamps that are readable but jump back may come from a probe that resends its stored readings at its
+            // Wait for `DOUBTFUL_RECOVERY_MS` only if the alarm's time is approximate or the clock is faulty. Otherwise
+            // never end the alarm: timestamps that jump back may come from a probe that resends stored readings at its
             // usual rate.
             let may_end = alarm.is_approximate || has_clock_fault();
             is_history |= !may_end || measured_at.minus_ms(DOUBTFUL_RECOVERY_MS) < since;
@@ -116,7 +117,7 @@ impl LateReadings<'_> {
         }
     }
 
-    /// Passes a late reading to the rules' late phases, to series and to sinks.
+    /// Passes a late reading to the rules' late-reading phases, to series and to sinks.
     pub(super) fn take(&mut self, turn: &mut Turn<'_, '_>, readings: &mut Readings<'_>, ops: &PackedReport) {
         let Ok(past) = turn.hooked.twin_with(ops) else { return };
         let age_ms = ops.provenance().age_ms;

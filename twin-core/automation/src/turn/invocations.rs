@@ -1,7 +1,7 @@
 //! The methods that a twin's behaviour has invoked.
 //!
 //! **Invariant:** an invocation is sent at most once, by the leader that committed its turn, and gets exactly one
-//! outcome: the device's, or "unknown" at its deadline.
+//! outcome: the method call's result, or "unknown" at its deadline.
 
 use twin_core::refusal::Refusal;
 

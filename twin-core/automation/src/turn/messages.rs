@@ -97,7 +97,7 @@ pub(crate) fn is_mapped(map: &ValueMap, path: &Path) -> bool {
     path.keys().iter().take(2).any(|key| map.reports(key))
 }
 
-/// The result of a device's message.
+/// The result of applying a device's message.
 #[derive(Default)]
 pub(super) struct Applied {
     /// The message had a new, current reading.
@@ -269,8 +269,8 @@ fn expire_values(
     let listened_ms = listened_ms(turn, map);
     let slack_ms = precision_ms(&map.expect.of_device().unwrap_or_default());
     for path in turn.definitions.monitored_paths(TwinFields::Live(turn.hooked.twin())) {
-        // Skip values that the map does not cover, since the device may report them directly, and only once. A value
-        // that an edit has removed from the map must still expire.
+        // Skip values that the map has never covered, since the device may report them directly, and only once. A value
+        // that was removed from the map must still expire.
         if !map.reported.contains_key(&*path.keys()[0]) && !watch.freshness.has(path) {
             continue;
         }
@@ -280,7 +280,8 @@ fn expire_values(
     watch.unknown.note_expired(patch);
 }
 
-/// Declares a fault of the device's clock, until a current reading no longer shows the fault.
+/// Adds a clock fault that the patch reports to the device's declared availability, and removes the fault once a
+/// current reading no longer reports it.
 fn follow_clock(turn: &mut Turn<'_, '_>, patch: &ReportPatch) {
     let mut declared = turn.declared();
     let shown = declared.unknown.iter().position(|value| value.path == clock_path());
@@ -305,7 +306,7 @@ fn declare_unknown(turn: &mut Turn<'_, '_>, patch: &ReportPatch) {
     for (path, reason) in patch.unknown.iter().filter(|(path, _)| is_declarable(path)) {
         let value = UnknownValue::new(path.clone(), reason, false).with_expiry(patch.expired.contains(path));
         match declared.unknown.iter().position(|known| known.path == *path) {
-            // Ignore a change of only the reason, which may vary from message to message.
+            // Update an entry only if its expiry flag changes, since the reason may vary from message to message.
             Some(at) if declared.unknown[at].is_expired != value.is_expired => declared.unknown[at] = value,
             None if declared.unknown.len() < UNKNOWN_VALUES_MAX => declared.unknown.push(value),
             _ => {}

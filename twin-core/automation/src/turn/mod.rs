@@ -1,7 +1,8 @@
 //! A turn of a twin: filters around its command, then alarms, reminders, readings and rules.
 //!
 //! **Invariant:** all effects are committed in the log entry of the command that caused them, so each happens once.
-//! Only a filter can refuse a command, and a filter never refuses a report.
+//! Automation refuses a command only through a filter, a permission check on tags, or a full mailbox (events only). It
+//! never refuses a report.
 //!
 //! [`TwinAutomation`] (`state`) runs the command, with `templates` for a new twin. It describes the command as a
 //! `Cause` (`cause`), and collects the entries for the site's record (`site_record`, `adjustments`, `removals`). The

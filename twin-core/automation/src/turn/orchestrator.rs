@@ -125,7 +125,8 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
         if cause.is_large {
             self.rules.defer_evaluation(turn);
         } else {
-            // If the value was measured in another place, cap its age at the time since the twin arrived in this place.
+            // If the value was measured before the twin arrived in its current place, cap the value's age at the time
+            // since that arrival.
             let age_ms = |report: &Report| self.readings.age_of_place_ms(turn, report.age_ms).unwrap_or(report.age_ms);
             let report_age_ms = cause.report.as_ref().map(age_ms);
             self.rules.evaluate_all(turn, &self.watch, report_age_ms);
@@ -193,7 +194,8 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
             TwinRequest::DeleteReminder(name) => reminders.delete(turn, &name),
             TwinRequest::Alarm { action, selector, by, text } => {
                 selector.find(turn.alarms())?;
-                // The sweep may not have reached this twin yet.
+                // Import device alarms first, since the `Sweep` request that does so may not have reached this twin
+                // yet.
                 turn.import_device_alarms();
                 let note = Note { at: turn.hooked.now(), by, text };
                 act_on_alarm(turn, rules, watch, action, &selector, note).unwrap_or(TwinResponse::NotFound)

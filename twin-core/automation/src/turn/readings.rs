@@ -1,8 +1,8 @@
 //! Passes reported values to series and sinks, dated by the time of measurement.
 //!
-//! A series stores a completed step at the next report, not on a timer, so a silent twin costs nothing. Only the kept
-//! series of polled devices have a timer. They store the value again in each step, because it cannot be determined
-//! afterwards whether a gateway was still polling the device at that time.
+//! A series stores a completed step at the next report, not on a timer, so a silent twin costs nothing. Only the series
+//! stored in blocks ("kept series") of polled devices have a timer. They store the value again in each step, because it
+//! cannot be determined afterwards whether a gateway was still polling the device at that time.
 
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
@@ -66,7 +66,8 @@ impl<'t> Readings<'t> {
         turn.selection.series.iter().map(view).collect()
     }
 
-    /// Ends the series that were removed or no longer select the twin. Only a series with `keep` retains its points.
+    /// Ends the series that were removed or no longer select the twin. Only a series that still exists and is stored in
+    /// blocks retains its points.
     pub(super) fn drop_unselected_series(&mut self, turn: &mut Turn<'_, '_>) {
         let definitions = turn.definitions;
         let selection = turn.selection;
@@ -91,7 +92,8 @@ impl<'t> Readings<'t> {
         Box::new(Departure::of_live(turn.hooked.twin(), has_step, has_open_alarm, turn.definitions, turn.hooked.now()))
     }
 
-    /// Applies [`withdraw_confirmation`]. The agenda of a twin without steps stays unchanged.
+    /// Marks all of the twin's series as unconfirmed; see [`withdraw_confirmation`]. Leaves the agenda unchanged if the
+    /// twin has no current steps.
     pub(super) fn withdraw_confirmation(&mut self, turn: &mut Turn<'_, '_>) {
         if !self.steps.is_empty() {
             withdraw_confirmation(&self.steps, self.unconfirmed.edit(turn));

@@ -1,4 +1,4 @@
-//! Opens the alarms of rules, and clears them with their endings.
+//! Opens the alarms of rules, and clears them with the appropriate `Ending`.
 
 use twin_core::alarm::Severity;
 use twin_core::numbers::WallTime;
@@ -95,7 +95,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Clears `rule-flapping` and `rule-failed`, each once no rule that caused that alarm applies to the twin any more.
+    /// Clears `rule-flapping` if no remaining rule is flapping, and `rule-failed` if no remaining active rule has
+    /// failed.
     pub(super) fn clear_alarms_about_rules(&self, turn: &mut Turn<'_, '_>, ending: Ending) {
         let now = turn.hooked.now();
         if !self.states.iter().any(|state| state.phase.is_flapping()) {

@@ -20,7 +20,7 @@ use crate::limits::{
 use crate::phase::{Conditions, PhaseStep, RulePhase};
 use crate::time::SiteTime;
 
-/// The states of a twin's rules, and the clocks that their evaluation reads.
+/// The states of a twin's rules, and the timestamps used to detect silence and the end of a backlog.
 pub(super) struct Rules<'t> {
     pub(super) states: Tracked<'t, Vec<RuleState>>,
     /// The store rules that the twin's box has reported as active.
@@ -49,7 +49,7 @@ struct Evaluation<'r> {
     conditions: Conditions,
     /// The time as of which the rule is evaluated.
     at: SiteTime,
-    /// The values are not from a backlog.
+    /// Whether the values are current, rather than from a backlog.
     is_live: bool,
     is_silence: bool,
     /// The rule has changed since its last evaluation.
@@ -102,8 +102,8 @@ impl Rules<'_> {
 
     /// Evaluates all rules. `report_age_ms` is set if the turn has applied a report.
     ///
-    /// A backlog is evaluated at the times of its reports: timers wait, and `desired` is written only from the final
-    /// state.
+    /// A backlog's reports are evaluated at their measurement times. Timer wake-ups and writes to `desired` are
+    /// deferred until the backlog ends, so only the final state is written.
     pub(super) fn evaluate_all(&mut self, turn: &mut Turn<'_, '_>, watch: &Watch<'_>, report_age_ms: Option<u64>) {
         let backlog_age_ms = report_age_ms.filter(|age_ms| *age_ms > BACKLOG_AGE_MS);
         if let Some(until) = self.backlog_until.filter(|_| backlog_age_ms.is_none()) {
@@ -236,8 +236,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Advances the phase of a rule that runs in the cluster, and applies its transitions. Returns the phase's
-    /// deadline.
+    /// Advances the phase of a rule that runs in the cluster, and applies its transitions. Returns the time at which
+    /// the phase's timer expires, if one is running.
     fn step_phase(
         &mut self,
         turn: &mut Turn<'_, '_>,

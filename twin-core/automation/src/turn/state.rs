@@ -48,7 +48,7 @@ pub struct TwinAutomation {
     agenda: Agenda,
     /// A time after which the twin is known to have no departure. Cached, so that a backlog costs one lookup.
     in_tenure_at: Option<WallTime>,
-    /// Whether the message most recently posted to a template was refused, and must be retried by its sender.
+    /// Whether the latest message that was posted to a template for this twin got a retryable refusal.
     has_deferred_message: bool,
 }
 
@@ -161,7 +161,7 @@ impl TwinAutomation {
         Ok(TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload })
     }
 
-    /// Runs a command on the twin, and then the parts of automation that it concerns.
+    /// Runs a command on the twin, and then the automation that the command triggers.
     fn take_command(
         &mut self,
         hooked: &mut HookedTurn<'_>,
@@ -270,7 +270,8 @@ impl TwinAutomation {
         entries: RecordEntries,
     ) -> Option<(SiteId, Effects)> {
         let Self { definitions, selection, agenda, in_tenure_at, .. } = self;
-        // The alarms stay in the agenda, because `forget_twin` consumes the whole agenda.
+        // Give the `Turn` an empty alarm list: the twin's alarms must stay in the agenda, where `forget_twin` clears
+        // them.
         let mut no_alarms = Vec::new();
         let mut turn = Turn::new(hooked, definitions, selection, &mut no_alarms, environment, site);
 
@@ -427,8 +428,8 @@ impl TwinAutomation {
         if is_of_device { templates::complete_twin(&self.definitions, hooked) } else { Ok(()) }
     }
 
-    /// Runs a command, subject to the filters and the checks on tags. `own` is the new twin with only the tags that the
-    /// caller has given.
+    /// Runs a command, subject to the filters and the permission checks on tags. If templates added values to the
+    /// command, `own` is the new twin with only the tags that the caller gave.
     fn run(
         &self,
         hooked: &mut HookedTurn<'_>,

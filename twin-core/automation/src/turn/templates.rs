@@ -10,7 +10,7 @@ use twin_core::value::{Members, Value};
 use crate::definitions::{Definitions, InitialValues, draft};
 use crate::limits::TEMPLATES_NAMED_MAX;
 
-/// The alarm of a device that was created without the values of its templates.
+/// The name of the alarm for a twin that its device created, but whose template values were refused.
 pub(super) const FAILED_ALARM: &str = "template-failed";
 
 /// Adds the templates' values to a user's command for a twin that does not exist. If any values are added, returns a

@@ -19,7 +19,7 @@ use crate::limits::{BACKLOG_AGE_MS, SILENCE_PRECISION_DIVISOR};
 use crate::request::MessagesView;
 use crate::time::SiteTime;
 
-/// The precision with which a device's last-heard times are stored.
+/// The precision, in milliseconds, with which a device's last-heard time is stored for the silence timeout `within`.
 pub(super) fn precision_ms(within: &Within) -> u64 {
     let ms = within.min(&Within::default()).ms().unwrap_or_default();
     (ms / SILENCE_PRECISION_DIVISOR).max(1)
@@ -107,7 +107,8 @@ impl Watch<'_> {
         turn.hooked.declare(declared)
     }
 
-    /// Withdraws the declarations that [`Self::follow_device`] made, unless a gateway now serves the device.
+    /// Stops monitoring the device for silence, and withdraws the declarations that [`Self::follow_device`] made,
+    /// unless a gateway now serves the device. Returns whether the declaration has changed.
     fn end_watch(&mut self, turn: &mut Turn<'_, '_>, declared: DeviceAvailability) -> bool {
         if self.device.is_none() {
             return false;

@@ -51,7 +51,8 @@ impl Rules<'_> {
         write.complete(states, |path| version_at(twin, path));
     }
 
-    /// Writes values in the name of a rule. A refusal opens an alarm, and never fails the turn.
+    /// Writes values to `desired` on behalf of the rule at index `at`. A refusal opens an alarm and returns `false`,
+    /// but never fails the turn.
     fn write(&self, turn: &mut Turn<'_, '_>, at: usize, values: &[(Path, Value)]) -> bool {
         let mut patch = Members::new();
         for (path, value) in values {

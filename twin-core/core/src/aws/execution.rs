@@ -84,7 +84,7 @@ impl JobExecution {
         let (id, document) = parse_job(&job).ok()?;
         let Versioned { version: written, at } = node.stamp();
 
-        // A stored status may belong to an earlier job, even to one with the same id.
+        // Ignore a stored status that belongs to an earlier job, even to one with the same id.
         let stored = reported.get(&Path::from_keys([JOB_STATUS]));
         let stored = stored.as_ref().and_then(Value::as_object).filter(|stored| {
             stored.get("id").and_then(Value::as_str) == Some(id)

@@ -134,8 +134,8 @@ impl Desired {
         self.restored.as_ref().is_some_and(|restored| restored.holds_above.is_some())
     }
 
-    /// Applies a write while the device may be held. The first write of a property is a change even if it repeats the
-    /// backup's value.
+    /// Applies a write while the device may be held. The first write of a property counts as a change even if it
+    /// repeats the backup's value. A write at the root ends the hold.
     pub(crate) fn apply_held(
         &mut self,
         ops: Vec<Op>,

@@ -7,8 +7,8 @@ use crate::command::CommandAnswer;
 use crate::refusal::Refusal;
 use crate::trace::{Span, SpanKind};
 
-/// Receives the outcome of a commit, or of a read's leadership confirmation, exactly once. If the completion is dropped
-/// instead, the waiting callers get a refusal.
+/// Receives the outcome of a commit, or of a read's leadership confirmation, at most once. If the completion is dropped
+/// instead, callers that wait for a turn's answer get a refusal, and a callback is never called.
 pub struct CommitCompletion<A>(CompletionKind<A>);
 
 enum CompletionKind<A> {

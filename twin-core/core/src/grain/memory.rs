@@ -29,7 +29,7 @@ impl GrainMemory {
         self.bytes_max
     }
 
-    /// The budget that grains share with packed twins and dirty rows: seven eighths of a node's memory, assuming that
+    /// The combined budget of grains, packed twins and dirty rows: seven eighths of a node's memory, assuming that
     /// `bytes_max` is half of that memory.
     pub fn shared_bytes_max(&self) -> u64 {
         (self.bytes_max / 4).saturating_mul(7)
@@ -59,7 +59,7 @@ impl MemoryCharge {
         Self::new(&self.memory)
     }
 
-    /// Changes the charge to this size.
+    /// Sets the charge to `bytes`, rounded up to a multiple of `GRAIN_BYTES_STEP`.
     pub fn set(&mut self, bytes: usize) {
         let bytes = bytes.next_multiple_of(GRAIN_BYTES_STEP) as u64;
         if bytes != self.bytes {

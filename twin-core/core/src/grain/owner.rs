@@ -56,7 +56,7 @@ impl TwinCommit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitTicket(pub u64);
 
-/// The cell that owns a grain, as the grain sees it.
+/// The interface through which a grain uses the cell that owns it.
 pub trait OwningCell: Send + Sync + 'static {
     /// The admission permit, which a command holds from its admission until it is answered.
     type Admission: Clone + Send + 'static;

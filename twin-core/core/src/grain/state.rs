@@ -178,12 +178,14 @@ impl GrainState {
         self.twin.as_ref()
     }
 
-    /// Prefetches the fields that a turn needs into the CPU cache. The value returned means nothing.
+    /// Prefetches the fields that a turn needs into the CPU cache. The return value only keeps the reads from being
+    /// optimised away.
     pub(super) fn touch(&self) -> usize {
         self.twin.as_ref().map_or(0, Twin::touch)
     }
 
-    /// Prefetches the twin's `reported` bytes into the CPU cache. The value returned means nothing.
+    /// Prefetches the twin's `reported` bytes into the CPU cache. The return value only keeps the reads from being
+    /// optimised away.
     pub(super) fn touch_reported(&self) -> usize {
         self.twin.as_ref().map_or(0, Twin::touch_reported)
     }

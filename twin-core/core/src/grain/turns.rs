@@ -21,8 +21,8 @@ pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); LOCK
 /// Maximum number of grains that a caller locks before running their commands.
 pub const LOCKED_GRAINS_MAX: usize = 16;
 
-/// The turns of a batch. A batch only ever *tries* to lock further grains
-/// ([`Grain::try_lock`](super::Grain::try_lock)), so two batches cannot deadlock. All locks are held until the changes
+/// A batch of turns whose changes are submitted together. A batch never blocks on a further grain's lock (it uses
+/// [`Grain::try_lock`](super::Grain::try_lock)), so two batches cannot deadlock. All locks are held until the changes
 /// are submitted to the owner, which keeps each twin's changes in order.
 pub struct TurnBatch<'a, O: OwningCell> {
     /// The locked grains, each with whether its turn changed something.
@@ -42,7 +42,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         self.guards.is_empty()
     }
 
-    /// Holds `admission` until all commands run since the last [`TurnBatch::give`] are answered.
+    /// Keeps the admission permit until all commands run since the last [`TurnBatch::give`] are answered.
     pub fn hold(&mut self, admission: O::Admission) {
         self.outcomes.admissions.push(admission);
     }

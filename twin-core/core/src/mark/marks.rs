@@ -25,7 +25,7 @@ impl HighWaterMarks {
         self.others.iter().find(|mark| mark.gateway == *gateway)
     }
 
-    /// Did one of these gateways hold the attachment immediately before `attachment`?
+    /// Returns true if one of these marks has the attachment number immediately before `attachment`.
     pub(crate) fn precede(&self, attachment: AttachmentNo) -> bool {
         self.others.iter().any(|mark| mark.attachment.get() > 0 && mark.attachment.next() == attachment)
     }
@@ -39,8 +39,9 @@ impl HighWaterMarks {
         Some(self.others.swap_remove(at))
     }
 
-    /// Stores a mark. If that exceeds the limit, evicts the mark with the lowest attachment number; marks of gateways
-    /// that never attached are evicted first. A gateway whose mark was evicted has to attach with a new `Stay`.
+    /// Stores a mark. If that exceeds the limit, evicts the previously stored mark with the lowest attachment number;
+    /// marks of gateways that never attached are evicted first. A gateway whose mark was evicted has to attach with a
+    /// new `Stay`.
     pub(crate) fn put(&mut self, mark: HighWaterMark) {
         self.others.push(mark);
         // The current mark, in the hot row, also counts towards the limit.

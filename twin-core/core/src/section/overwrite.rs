@@ -14,9 +14,9 @@ const LEAF_HEAD: u8 = 0x92;
 /// to the decoded tree.
 const OVERWRITES_MAX: usize = EffectiveOps::OPS_MAX;
 
-/// Appends the root object to `out`, with the report's values merged in. Changed values get a timestamp `later_ms`
-/// after the stored section's time. Returns the effective operations. If there are none, the appended bytes must be
-/// discarded.
+/// Appends the stored root object to `out`, with the report's values merged in. Changed values get a timestamp that is
+/// `later_ms` milliseconds after the stored section's last change. Returns the effective operations. If there are none,
+/// the appended bytes must be discarded.
 pub(super) fn merge(
     root: &[u8],
     report: &PackedReport,
@@ -50,8 +50,8 @@ impl From<MalformedMsgpack> for InPlaceUpdateImpossible {
 struct CanonicalScalar<'a>(&'a [u8]);
 
 impl<'a> CanonicalScalar<'a> {
-    /// Checks `raw`, which is one value of a validated report. Fails for a value that is not in its shortest encoding,
-    /// so that the report is applied to the tree instead.
+    /// Checks `raw`, which is one value of a validated report. Fails if the value is null or not a scalar, breaks a
+    /// document rule, or is not in this crate's encoding. The report is then applied to the tree instead.
     fn read(raw: &'a [u8]) -> Result<Self, InPlaceUpdateImpossible> {
         let marker = raw.first().copied().unwrap_or(0xc1);
         let stands = match marker {
@@ -294,7 +294,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         Ok(changed)
     }
 
-    /// Copies the remaining stored bytes up to offset `at`.
+    /// Copies the stored bytes from offset `copied` up to offset `at` to the output.
     #[inline]
     fn copy_upto(&mut self, at: usize) {
         if let Some(out) = &mut self.out {

@@ -1,4 +1,4 @@
-//! The metadata that each section keeps for its nodes.
+//! The metadata that each section keeps for its tree nodes.
 
 use std::fmt::Debug;
 

@@ -139,7 +139,7 @@ impl Span {
     }
 }
 
-/// Methods for the contents of a span.
+/// Methods that read and set a span's context, attributes and status.
 impl Span {
     /// Whether the span belongs to a sampled trace.
     #[inline]

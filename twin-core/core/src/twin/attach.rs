@@ -66,8 +66,8 @@ impl Twin {
 
         let mut existing = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
         // The twin may have been missing from a restored backup. So if the latest restore holds devices (lets them keep
-        // their newer values), hold this device too. Do not hold it if the gateway's version of `desired` is in this
-        // lineage and at most the floor: such a version belongs to a twin that was deleted after the restore.
+        // their newer values), hold this device too. The exception is a gateway whose version of `desired` is from the
+        // current lineage and not above the floor: such a version belongs to a twin that was deleted after the restore.
         let floor = context.floor.get();
         if attaching.knows.may_be_held
             && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
@@ -178,7 +178,7 @@ impl ExistingTwin {
     /// if there is no reading, or if the clock has been set back.
     fn reading_age_ms(&self, heard_at: WallTime, now: WallTime) -> Option<u64> {
         // A gateway can send events without attaching, so `heard_at` may be the time of an event from the gateway that
-        // is taking over.
+        // is taking over. If that gateway has sent events, use the last change of `reported` as an upper bound.
         let has_sent_events = self.hot.mark.as_ref()?.event_boot.get() > 0;
         let read_at = if has_sent_events { heard_at.min(self.reported_at()) } else { heard_at };
         u64::try_from(now.get().checked_sub(read_at.get())?).ok().filter(|_| read_at.get() > 0)

@@ -1,7 +1,7 @@
 //! Availability data about the twin's device: the gateway's declarations, and the time of the device's last activity.
 //!
-//! The last activity time is stored in the hot row, which each report writes anyway. It takes one byte while it equals
-//! the time of the last change of `reported`.
+//! The last activity time is stored in the hot row, which each report writes anyway. The field takes only one byte when
+//! the time equals that of the last change of `reported`.
 
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;

@@ -37,7 +37,8 @@ impl ExistingTwin {
     pub(super) fn close_call(&mut self, call: CallNo, end: MethodCallOutcome) -> CommandEffect {
         let open = self.head.open_calls.len();
         self.head.open_calls.retain(|open| open.call != call);
-        // Record the outcome even if the call is no longer open: a reloaded grain closes all open calls as stale.
+        // Record the outcome even if the call is no longer open, since a grain closes all of its open calls as stale
+        // when it is reloaded.
         let is_new = self.record_call_outcome(call, end);
         if self.head.open_calls.len() == open && !is_new {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);

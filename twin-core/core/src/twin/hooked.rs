@@ -117,8 +117,9 @@ impl<'a> HookedTurn<'a> {
         self.twin.hook_row.take().map(|row| *row)
     }
 
-    /// Runs the turn's command through the later hooks. If the command changes `tags` or `desired`, and `check` or an
-    /// earlier hook's check refuses the change, the twin is left unchanged.
+    /// Runs the turn's command through the later hooks. If the command creates or deletes the twin, or changes `tags`
+    /// or `desired`, then `check` and the earlier hooks' checks run. If any check refuses the change, the twin is left
+    /// unchanged.
     pub fn run(&mut self, command: TwinCommand, check: Option<WriteCheck<'_>>) {
         let checks = [self.earlier_checks, check];
         let all = |before: &Twin, after: &Twin| checks.iter().flatten().try_for_each(|check| check(before, after));
@@ -166,7 +167,8 @@ impl<'a> HookedTurn<'a> {
     /// Merges a patch into `desired`, and records it in a separate history entry.
     ///
     /// # Errors
-    /// The patch breaks a document rule, or `check` refuses it. On error, nothing is changed.
+    /// The patch breaks a document rule or writes the AWS job, `check` refuses it, or the twin does not exist. On
+    /// error, nothing is changed.
     pub fn patch_desired(
         &mut self,
         patch: Value,
@@ -186,7 +188,7 @@ impl<'a> HookedTurn<'a> {
     }
 
     /// Merges a patch like [`Self::patch_desired`], but does not protect the written properties from open multi-twin
-    /// changes, whose remaining waves still overwrite them.
+    /// changes. The remaining waves of those changes can still overwrite the properties.
     pub fn patch_desired_before_changes(
         &mut self,
         patch: Value,
@@ -204,7 +206,8 @@ impl<'a> HookedTurn<'a> {
     /// separate history entry.
     ///
     /// # Errors
-    /// As for [`Self::patch_desired`].
+    /// A patch breaks a document rule, `check` refuses the change, or the twin does not exist. On error, nothing is
+    /// changed.
     pub fn patch_new_twin(
         &mut self,
         tags: Value,

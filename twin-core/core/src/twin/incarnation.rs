@@ -76,7 +76,7 @@ impl ExistingTwin {
         self.head.incarnation.get() - 1
     }
 
-    /// The highest counter of this incarnation, above which a later incarnation must start.
+    /// The highest value among this incarnation's counters. A later incarnation's counters must start above it.
     pub(super) fn highest(&self) -> u64 {
         [
             self.head.incarnation.get(),

@@ -115,7 +115,8 @@ impl Twin {
         Some(self.existing.as_deref()?.head.incarnation)
     }
 
-    /// The value at a path of a section, without copying it. `None` if the twin or the property does not exist.
+    /// The scalar at a path of a section, without copying it. An object or an array gives `Scalar::Other`. `None` if
+    /// the twin or the property does not exist.
     pub fn scalar(&self, kind: SectionKind, at: &Path) -> Option<Scalar<'_>> {
         fn of_tree<'a, S: PropertyMetadata>(section: &'a Section<S>, at: &Path) -> Option<Scalar<'a>> {
             if at.is_root() {

@@ -1,9 +1,9 @@
 //! Changes `desired` and `reported` together, for a client that may write both, as with AWS's device shadows.
 //!
 //! **Invariant:** both sections change or neither, in one step and so in one log entry. Such a change has no sequence
-//! number and needs no attachment, so a duplicate is merged twice.
+//! number and needs no attachment, so a change that is sent twice is applied twice.
 //!
-//! **Invariant:** a twin that such a change creates contains the change from its first log entry on.
+//! **Invariant:** if such a change creates the twin, the creation and the change are committed in the same log entry.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
@@ -32,8 +32,8 @@ pub(super) struct DesiredAndReportedChange {
 }
 
 impl Twin {
-    /// Applies both changes, creating the twin if allowed. Also returns the twin's `state_version` from before the
-    /// change. The caller adds the view to the answer.
+    /// Applies both changes, creating the twin if allowed. Returns the effect, and the twin's `state_version` from
+    /// before the change. The caller adds the view to the answer.
     pub(super) fn change_both(
         &mut self,
         site: SiteId,
@@ -117,8 +117,8 @@ impl ExistingTwin {
         Ok((CommandEffect { answer: CommandAnswer::Done, ..effect }, before))
     }
 
-    /// Stores `next`, the result of the effective operations `ops`, as `reported`. Returns the shadows that the
-    /// operations wrote, if the shadows have their own versions.
+    /// Stores `next` as the `reported` section; `ops` are the effective operations that produced it. Returns the AWS
+    /// shadows that the operations wrote, or an empty set if the shadows do not have their own versions.
     pub(super) fn store_reported(&mut self, next: &Reported, ops: &[Op], effect: &mut CommandEffect) -> WrittenShadows {
         let before = std::mem::replace(&mut self.hot.reported, PackedReported::from(next));
         effect.changed.insert(RowKind::Hot);

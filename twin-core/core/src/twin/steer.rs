@@ -151,8 +151,8 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
-    /// Ends the hold that lets a device keep its newer `desired` after a restore. The release is not recorded in
-    /// `later_writes`, so open multi-twin changes still apply to the twin.
+    /// Ends the hold that lets a device keep its newer `desired` after a restore. Ending the hold is not recorded as a
+    /// write in `later_writes`, so open multi-twin changes still apply to the twin.
     pub(super) fn release(&mut self) -> CommandEffect {
         if !self.desired.may_be_held() {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);

@@ -76,7 +76,7 @@ pub(super) fn properties(parts: &ViewParts<'_>) -> Result<Vec<PropertyConvergenc
     Ok(found)
 }
 
-/// The convergence state of one property; `None` if the path is not a leaf of `desired`.
+/// The convergence state of one property; `None` if the path is neither a leaf nor an empty nested object of `desired`.
 pub(super) fn state_at(parts: &PackedConvergenceInputs<'_>, at: &Path) -> Result<Option<Convergence>, ViewError> {
     let Some(mut desired) = parts.desired.node(at.keys())? else { return Ok(None) };
     let shown = parts.reported.node(at.keys())?;

@@ -184,7 +184,8 @@ impl<'a> StoredTwin<'a> {
         self.section(kind)?.value(at)
     }
 
-    /// The convergence state of a property; `None` if the path is not a leaf of `desired`.
+    /// The convergence state of a property; `None` if the path is neither a leaf nor an empty nested object of
+    /// `desired`.
     pub fn convergence(&self, at: &Path) -> Result<Option<Convergence>, ViewError> {
         let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         rest.raw()?;
@@ -237,7 +238,8 @@ impl<'a> StoredTwin<'a> {
         }
     }
 
-    /// The whole twin for the back office, as [`Twin::view`](crate::twin::Twin::view) gives it.
+    /// The back office's view of the twin, as [`Twin::view`](crate::twin::Twin::view) gives it, but without the
+    /// versions of its AWS shadows.
     pub fn view(&self) -> Result<TwinView, ViewError> {
         let HeadRowPrefix { mut rest, fields, incarnation, .. } = self.head()?;
         let tags = rest.raw()?;
@@ -335,8 +337,8 @@ pub(super) fn scalar_at<'a>(section: &StoredSection<'a>, keys: &[Box<str>]) -> R
     }))
 }
 
-/// The value at a path of an active twin's `reported`. Errors are ignored, since the section was validated when it was
-/// loaded.
+/// The value at a path of a loaded twin's `reported`. Decoding errors give `None`; they are not expected, since the
+/// section was validated when it was loaded.
 pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Option<Scalar<'a>> {
     let kind = StoredSectionKind::Reported;
     let whole = reported.root_bytes();

@@ -168,7 +168,7 @@ impl QueryParser {
             _ => String::new(),
         };
 
-        // Azure accepts these names with and without an underscore.
+        // Azure accepts `STARTSWITH` and `ENDSWITH` both with and without an underscore.
         let test = match name.as_str() {
             "IS_DEFINED" => None,
             "STARTSWITH" | "STARTS_WITH" => Some(StringPredicate::StartsWith),

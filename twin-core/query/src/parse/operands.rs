@@ -75,7 +75,7 @@ impl QueryParser {
 
         let mut steps = Vec::new();
         loop {
-            // In `a -1`, the lexer has made the sign part of the number, so treat it as `a + -1`.
+            // In `a -1`, the lexer has read `-1` as one signed number, so treat the expression as `a + -1`.
             let is_signed = operators[0].1 == Add && self.tokens[self.at].is_signed;
             if is_signed && matches!(first, Operand::Literal(_)) {
                 return Err(QueryParseError::new(

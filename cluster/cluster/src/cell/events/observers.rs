@@ -79,10 +79,10 @@ pub(crate) struct EventBroadcaster {
 struct BroadcasterState {
     events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
-    /// The time of the first event since the last observer left. The [`RESUMABLE_FOR`] timeout is measured from this
-    /// time.
+    /// The time of the first event since the last observer left, from which the [`RESUMABLE_FOR`] timeout is measured.
+    /// `None` until that event.
     unobserved_since: Option<Duration>,
-    /// The event id that [`EventId::BEGINNING`] resolves to. Set only if this node led the cell when the cell was
+    /// The event id that [`EventId::BEGINNING`] resolves to. `None` unless this node led the cell when the cell was
     /// created.
     beginning: Option<EventId>,
 }
@@ -90,7 +90,8 @@ struct BroadcasterState {
 /// An observer's subscription: the events that it missed, and the live stream.
 #[derive(Debug)]
 pub struct EventSubscription {
-    /// Set if `missed` is incomplete, in which case the observer must reread the current state.
+    /// The reason why the missed events cannot be returned. If set, `missed` is empty, and the observer must reread the
+    /// current state.
     pub reset: Option<StreamResetReason>,
     /// The number of the last stored event that a resuming observer has received. `None` if the observer's event id has
     /// no cursor, or refers to an event that this cluster does not have.

@@ -199,7 +199,7 @@ pub struct ReplayPage {
     pub events: Vec<TwinEvent>,
     /// The arrival marker that follows the events and ends the page, if any.
     pub arrival: Option<SiteArrival>,
-    /// Whether some events are missing from the replay, before, in or after this page. Set on at most one page of a
+    /// Whether the replay omits any events, whether before, within or after this page. Set on at most one page of a
     /// replay.
     pub lacks_some: bool,
     /// Whether more events may follow. If false, the replay has read every event that was committed when the page was
@@ -254,7 +254,8 @@ impl EventReplay {
     }
 }
 
-/// Reads a page of the events after `after` and up to `newest`.
+/// Reads a page of the events after `after` and up to `newest`. Also returns the event number after which the next page
+/// starts.
 fn read_page(
     reader: &GroupReader,
     after: EventNo,

@@ -7,7 +7,7 @@ use twin_core::ids::{ChangeId, GatewayId, TwinId};
 /// A security event, such as refused credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityEvent {
-    /// A gateway's hello failed authentication, or named an unknown gateway.
+    /// A gateway's hello failed authentication, named an unknown gateway, or was relayed by a gateway of another site.
     CredentialRefused {
         /// The gateway that the client claimed to be.
         gateway: GatewayId,
@@ -44,8 +44,8 @@ pub enum SecurityEvent {
         /// Whether the newer connection was refused; otherwise the older session was closed.
         denied: bool,
     },
-    /// An attach was refused: the device is unregistered and its site's enrolment does not admit it, or it belongs to
-    /// another site.
+    /// An attach was refused: the device is unregistered and its site's enrolment does not admit it, it belongs to
+    /// another site, or its twin represents another gateway.
     DeviceRefused {
         /// The gateway that asked to attach the device.
         gateway: GatewayId,
@@ -84,7 +84,7 @@ pub enum SecurityEvent {
         /// The edit's outcome and the edited values, in human-readable form.
         how: String,
     },
-    /// A change of many twins began or ended.
+    /// A bulk change of twins began or ended.
     Change {
         /// Id of the change.
         change: ChangeId,

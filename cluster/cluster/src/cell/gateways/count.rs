@@ -1,4 +1,5 @@
-//! An approximate count of a cell's gateways, used to size each session's credit and to spread reconnects over time.
+//! An approximate count of a cell's gateways, used to size each session's flow-control credit and to spread reconnects
+//! over time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::registry::directory::{MQTT_GATEWAY, unreadable};
 use crate::rows::decode;
 use crate::run_blocking;
 
-/// A cached count of the gateways that can connect.
+/// A cached count of a cell's gateways, excluding removed gateways and the built-in MQTT gateways.
 #[derive(Default)]
 pub(crate) struct GatewayCount {
     count: AtomicU64,

@@ -102,7 +102,7 @@ impl CellGateways {
         newest(writing, row).await
     }
 
-    /// The gateways of a site, by name.
+    /// Lists a site's gateways with their rows, excluding removed gateways.
     pub(crate) fn of_site(&self, site: &SiteId) -> Result<Vec<(GatewayName, GatewayRow)>, Refusal> {
         let mut rows = self.rows_of_site(site)?;
         rows.retain(|(_, row)| !row.removed);

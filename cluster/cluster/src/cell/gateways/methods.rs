@@ -21,7 +21,7 @@ use crate::limits::{METHOD_CALLS_MAX, RETRY_BUSY_MS};
 pub struct MethodAnswer {
     /// The application's status code, usually HTTP-like.
     pub status: i32,
-    /// Payload.
+    /// The payload that the device returned.
     pub payload: Payload,
 }
 

@@ -46,11 +46,12 @@ impl OutageRecovery {
     /// Whether this session must delay its takeover of a device from `holder`. `since` is the start of this node's
     /// leadership.
     pub(super) fn waits_for(&self, holder: Holder, since: Duration, now: Duration) -> bool {
-        // Use the last heartbeat even for a connected holder: the outage may have cut a session that still looks open.
+        // Use the time of the holder's last heartbeat even if the holder is connected: its session may still look open
+        // although the outage has broken its link.
         let heard_at = match holder {
             Holder::Connected(holder) => holder.heartbeat.map_or(holder.opened, |(at, _)| at),
             Holder::OfflineSince(ended) => ended.max(since),
-            // Even a gateway that has just started must wait until the site's other gateways have had time to find this
+            // Even a gateway that had no outage must wait until the site's other gateways have had time to find this
             // new leader.
             Holder::Unseen if now < since + TAKEOVER_AFTER => return true,
             Holder::Unseen => since,

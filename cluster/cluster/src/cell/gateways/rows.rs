@@ -22,7 +22,7 @@ record! {
         pub product_key: String,
         /// The Ed25519 public key, or the SHA-256 of a certificate's public key. No private key is stored.
         pub public_key: [u8; 32],
-        /// The outbox id in the gateway's last hello.
+        /// The outbox id in the gateway's last committed hello; `None` before its first hello.
         pub outbox: Option<OutboxId>,
         /// The boot number in the gateway's last hello.
         pub boot: Boot,
@@ -30,7 +30,8 @@ record! {
         pub boot_nonce: [u8; 16],
         /// Replaced outboxes, newest last, so that an old disk is not mistaken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
-        /// The previous key, which may have expired.
+        /// The key that the last rotation replaced, which may have expired. `None` if there is no such key, or it was
+        /// revoked.
         pub ending: Option<ReplacedGatewayKey> = None,
         /// Whether the gateway was removed. The row is kept until the site reaches its limit of gateway rows, because a
         /// new gateway with the same name may present the removed gateway's outboxes.

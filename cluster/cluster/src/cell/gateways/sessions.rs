@@ -58,7 +58,7 @@ pub(crate) struct LastGatewayState {
     pub at: WallTime,
     /// When the gateway's last session ended, by the node's monotonic clock.
     ended: Duration,
-    /// The gateway's last heartbeat.
+    /// The status in the gateway's last heartbeat; `None` if this node has received no heartbeat.
     pub status: Option<GatewayStatus>,
     /// Whether the gateway disconnected because this node's cluster lineage is older than a lineage that the gateway
     /// has already seen. Cleared by the gateway's next heartbeat.
@@ -293,7 +293,7 @@ impl GatewaySessions {
     }
 
     /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected. The
-    /// time is `None` if this node has never seen it.
+    /// time is `None` if this node has no record of the gateway.
     pub(crate) fn connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
         self.inspect(gateway, |session, heard| {
             (session.is_some(), session.map(|session| session.opened).or(heard.map(|heard| heard.ended)))

@@ -14,7 +14,7 @@ pub struct GatewayStatus {
     pub backlog_bytes: u64,
     /// Maximum size of the gateway's outbox, in bytes.
     pub backlog_bytes_max: u64,
-    /// Messages that the node refused permanently.
+    /// Number of dead letters: messages that the node refused permanently.
     pub dead_letters: u64,
     /// Number of attached devices.
     pub devices: u64,
@@ -51,7 +51,7 @@ pub struct GatewaysSummary {
 }
 
 impl GatewaysSummary {
-    /// Adds the summary of another cell.
+    /// Returns this summary combined with another cell's summary.
     pub(crate) fn and(self, other: Self) -> Self {
         let lowest = self.battery_percent_min.into_iter().chain(other.battery_percent_min).min();
         Self {

@@ -1,5 +1,5 @@
-//! The in-memory state of sites' shared uplinks: gateways' pending claims to an uplink, unanswered requests to the
-//! gateways that hold an uplink, and how often each uplink's holder has changed.
+//! The in-memory state of sites' shared uplinks: gateways' pending claims to an uplink, unanswered requests that ask a
+//! gateway whether it still holds an uplink, and how often each uplink's holder has changed.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

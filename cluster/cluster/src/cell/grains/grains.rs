@@ -134,7 +134,8 @@ impl<O: GrainOwner> GrainTable<O> {
     }
 
     /// Submits commands to their twins' grains, and activates the grains if necessary. A command runs inline if its
-    /// grain is idle, and is otherwise queued for the activator. Commands for one twin run in submission order.
+    /// grain is unlocked and has no queued commands, or if its twin is packed. Otherwise it is queued for the
+    /// activator. Commands for one twin run in submission order.
     ///
     /// `is_current` returns whether `owner` still owns the table. It is called under the shard's lock, so that no grain
     /// of an old owner can enter the table after the table was cleared.
@@ -197,7 +198,8 @@ impl<O: GrainOwner> GrainTable<O> {
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Activates a packed twin without an activator, and locks its grain.
+    /// Activates a packed twin on the caller's thread, and locks its grain. `None` if the twin already has a grain, is
+    /// not packed, or cannot be activated inline.
     fn activate_in_place(&self, owner: &O, is_current: impl Fn() -> bool, twin: &TwinId) -> Option<GrainGuard> {
         // **Invariant:** the twin is read under the shard's lock, so no other grain for it can be activated and evicted
         // meanwhile.

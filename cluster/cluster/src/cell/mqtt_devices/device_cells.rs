@@ -177,8 +177,8 @@ impl DeviceCells {
         part.mqtt_devices().enter_site(&site).map(drop)
     }
 
-    /// Opens a connection to the MQTT server of the cell's leader, on behalf of a device. The returned future resolves
-    /// when that node no longer leads the cell.
+    /// Opens a connection to the MQTT server of the cell's leader, on behalf of a device. Returns the stream, and a
+    /// future that resolves when the connected node no longer leads the cell.
     pub async fn open_device(
         &self,
         cell: CellId,

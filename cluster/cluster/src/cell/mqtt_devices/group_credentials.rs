@@ -50,7 +50,8 @@ impl GroupCredentialRow {
     }
 
     /// Whether replacing this credential with `next` retires its key. That is the case if `next` is `None`, has a
-    /// different key or id pattern, or no longer covers all of this credential's sites.
+    /// different key or id pattern, or no longer covers all of this credential's sites. Always `false` for a credential
+    /// without a key.
     fn is_retired_by(&self, next: Option<&Self>) -> bool {
         let has_sites = |sites: &[SiteId]| {
             sites.is_empty() || !self.sites.is_empty() && self.sites.iter().all(|site| sites.contains(site))
@@ -60,13 +61,14 @@ impl GroupCredentialRow {
     }
 }
 
-/// A request to a cell's leader.
+/// A request about group credentials, sent to a cell's leader.
 #[derive(Serialize, Deserialize)]
 pub enum GroupRequest {
     /// Records that a device's certificate thumbprints are valid only while a group credential admits the device; the
     /// thumbprints are then said to follow the group. Sent to the first cell.
     Follow { device: TwinId, thumbprints: Vec<Vec<u8>> },
-    /// Counts the next page of twins, and adds the result to a group's totals.
+    /// Counts the twins that the group `name` covers in the next page of the cell's twins, and adds them to the totals
+    /// in `page`.
     Count { name: DefinitionName, page: GroupPage },
 }
 

@@ -39,7 +39,7 @@ pub struct GroupMembership {
 pub struct GroupCounts {
     /// Devices with an imported credential that follows a group.
     pub imported: u64,
-    /// Twins without credentials.
+    /// Twins that have no imported or registered credentials.
     pub without_credentials: u64,
     /// Devices with a credential that follows no group. A device with two credentials may also count as `imported`.
     pub own: u64,
@@ -75,8 +75,8 @@ impl GroupMembership {
         Ok(following > 0 && following == imported(proof).len() && !is_covered)
     }
 
-    /// Counts one page of a cell's twins, and adds the result to a group's totals. Returns the id after which the next
-    /// page begins. Does blocking I/O.
+    /// Counts the twins that `group` covers in one page of a cell's twins, and adds them to `counts`. Returns the id
+    /// after which the next page begins, or `None` after the last page. Does blocking I/O.
     pub(super) fn count_page(
         &self,
         cell: &FeatureContext,

@@ -66,8 +66,8 @@ impl GatewayBackend {
         }
     }
 
-    /// Logs and reports that two gateways use the same credentials, and informs both. The newer gateway gets a refusal
-    /// or a notice; the older gateway gets a notice or its session's close reason.
+    /// Logs that two gateways use the same credentials, and emits a security event. If the newer gateway was refused
+    /// (`denied`), also sends a notice to the older gateway, whose origin is `standing`.
     fn conflict(&self, hello: &VerifiedHello, standing: String, denied: bool) {
         let gateway = &hello.gateway;
         tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways are using the same credentials");
@@ -223,7 +223,7 @@ impl GatewayBackend {
     }
 
     /// If another node serves the gateway's site, grants a session that ends at once with a redirect to that node.
-    /// `None` if the site is served here.
+    /// `None` if the site is served here, its cell's leader is unknown, or the cluster has only one cell.
     ///
     /// The redirect follows authentication, since an unauthenticated client must not learn where a site is served. The
     /// session's welcome also tells the gateway the addresses of all nodes.

@@ -2,7 +2,8 @@
 //! Otherwise it is listed as an unknown device.
 //!
 //! Admission is tried only after an attach has found no twin, so it adds no cost for known devices. The limit on
-//! admissions is enforced by counting the site's twins whose ids match, so no counter has to be stored.
+//! admissions is enforced by counting the site's twins whose ids match the admission's id pattern, so no counter has to
+//! be stored.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -29,7 +29,7 @@ use crate::registry::directory::SiteRow;
 /// uplink.
 const HOLDER_LEFT: &str = "holder-left";
 
-/// How the gateways of a site reach the nodes.
+/// The state of a site's uplink, through which the site's gateways reach the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UplinkView {
     /// Whether the site's gateways share one uplink, held by a single gateway.
@@ -46,7 +46,8 @@ pub struct UplinkView {
     pub why: Option<String>,
     /// The number of the site's gateways that are connected directly to this node.
     pub connections: usize,
-    /// The reason why the pinned gateway does not hold the uplink.
+    /// The requirement for holding the uplink that the pinned gateway does not meet. `None` if it meets all of them, or
+    /// no gateway is pinned.
     pub pinned_lacks: Option<UnmetUplinkRequirement>,
 }
 
@@ -273,8 +274,9 @@ impl GatewayBackend {
         Ok(passed)
     }
 
-    /// Asks the holder whether it still holds the uplink. The timeout is extended by twice the holder's round-trip
-    /// time, to allow for slow links.
+    /// Asks the holder whether it still holds the uplink in `epoch`. The timeout is extended by twice the holder's
+    /// round-trip time, to allow for slow links. `None` if the holder has no direct link, or gives no answer for that
+    /// epoch in time.
     async fn ask_holder(&self, holder: &GatewayId, epoch: u64) -> Option<HolderAnswer> {
         let answered = self.cell.uplinks.asked(holder);
         let answer = match self.cell.sessions.ask_holder(holder, HolderAsked { epoch }) {
@@ -295,7 +297,8 @@ impl GatewayBackend {
         let gateway = gateway.clone();
         self.cell.sessions.leaves_lan(&gateway);
         self.cell.node.tasks.spawn(async move {
-            // Ignore a duplicate release while the first is in progress, since one answer covers both.
+            // Ignore a duplicate release while the first is in progress, since the uplink state that is sent afterwards
+            // answers both.
             let Some(_releasing) = this.cell.uplinks.release(&gateway) else { return };
             let freed = this.free(&gateway, Some(release.epoch), HOLDER_LEFT).await;
             match freed.and_then(|()| this.uplink(&gateway.site)) {

@@ -54,8 +54,9 @@ impl Sites {
     /// cancelled.
     ///
     /// # Errors
-    /// [`Refusal::OutcomeUnknown`] if the leadership was lost or the disk became full; the change may then be partly
-    /// applied. After any other refusal, the list is unchanged.
+    /// [`Refusal::OutcomeUnknown`] if a log entry after the first fails, for example because the leadership was lost or
+    /// the disk became full. The change may then be partly applied, as it may after `Refusal::Unavailable`. After any
+    /// other refusal, the list is unchanged.
     #[boxed_future]
     pub async fn change_devices(
         &self,
@@ -159,8 +160,8 @@ impl Sites {
         }
     }
 
-    /// Commits rows, retrying while the commit is refused as busy because a budget is exhausted. A long device list
-    /// fills the budgets faster than checkpoints free them.
+    /// Commits rows, retrying for up to `SITE_DEVICES_BUDGET_TIMEOUT` while the commit is refused as busy because a
+    /// storage budget is exhausted. A long device list fills these budgets faster than checkpoints free them.
     pub(super) async fn commit_with_retry(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
         let give_up_at = Instant::now() + SITE_DEVICES_BUDGET_TIMEOUT;
         loop {

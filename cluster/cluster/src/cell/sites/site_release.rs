@@ -41,7 +41,8 @@ pub(crate) struct SiteRelease {
 enum SiteLeftovers {
     /// One page of the credentials of the site's devices.
     Credentials(CredentialRows),
-    /// The cell's home slots, by number. Sent last, since the registry deletes the site when it receives them.
+    /// The rows of the cell's home slots, with their slot numbers. Sent last, since the registry deletes the site when
+    /// it receives them.
     Slots(Vec<(u16, HomeSlotRow)>),
 }
 

@@ -103,8 +103,8 @@ impl Sites {
 
             let begun = begun.await;
             if matches!(begun, Err(Refusal::Unavailable { .. })) {
-                // The outcome of the log entry's commit is unknown until the next term's barrier, so the site's gate
-                // must stay closed until then.
+                // The log entry may or may not have been committed, so keep the site's gate closed until the outcome is
+                // known.
                 self.settle_mark(Some(closed));
             }
             if !begun? {

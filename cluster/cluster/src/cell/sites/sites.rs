@@ -27,7 +27,7 @@ pub struct SiteView {
     pub enrolment: EnrolmentPolicy,
     /// The cell that stores the site's twins.
     pub cell: CellId,
-    /// The site's placement, if there are several cells.
+    /// The site's placement; `None` if the cluster has only one cell.
     pub place: Option<PlacementView>,
     /// The site's epoch, which increases with each move.
     pub epoch: u64,
@@ -86,7 +86,7 @@ pub struct GatewayView {
     pub connected: bool,
     /// Whether the gateway has ever had a session.
     pub has_connected: bool,
-    /// Address that the gateway connects from.
+    /// The address that the gateway connects from; `None` if it has no session.
     pub peer: Option<String>,
     /// The route of the gateway's session.
     pub way: Option<LinkRoute>,
@@ -107,7 +107,7 @@ pub struct GatewayView {
     pub old_key_until: Option<WallTime>,
     /// When this node last heard from the gateway. Not persisted across restarts of the node.
     pub last_seen: Option<WallTime>,
-    /// The gateway's last heartbeat.
+    /// The status in the gateway's last heartbeat; `None` if this node has received none.
     pub status: Option<GatewayStatus>,
     /// Whether the gateway refuses to report because this cluster's lineage is older than a lineage that the gateway
     /// has already seen.
@@ -126,7 +126,7 @@ pub struct GatewayView {
 pub struct NewGateway {
     /// The site.
     pub site: SiteId,
-    /// The name.
+    /// The gateway's name.
     pub name: GatewayName,
     /// The product key.
     pub product_key: String,
@@ -356,7 +356,8 @@ impl Sites {
     /// Sets a gateway's display title. An empty title removes it.
     ///
     /// # Errors
-    /// [`Refusal::SiteNotFound`], [`Refusal::GatewayNotFound`].
+    /// [`Refusal::SiteNotFound`] or [`Refusal::GatewayNotFound`] if the site or the gateway does not exist, or a
+    /// retryable refusal if the change cannot be committed now.
     pub async fn set_gateway_title(
         &self,
         site: &SiteId,

@@ -201,7 +201,8 @@ impl CellStore {
         self.admission.admitted_bytes()
     }
 
-    /// The fill level of the fullest budget that [`Self::submit_all`] checks.
+    /// Returns the size of the admission budget, and the fill level of the fullest budget that [`Self::submit_all`]
+    /// checks.
     pub(crate) fn load(&self) -> NodeLoad {
         let (budget_bytes, admitted_permille) = self.admission.load();
         NodeLoad { budget_bytes, fill_permille: admitted_permille.max(self.budgets.fill_permille()) }
@@ -261,7 +262,7 @@ impl CellStore {
         span
     }
 
-    /// Evicts grains to free this cell's share of the memory by which the node exceeds its budget.
+    /// Evicts grains and packed twins to free this cell's share of the memory by which the node exceeds its budget.
     pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
         if leadership.is_none() && self.reader.packed_count() > 0 {
@@ -269,7 +270,7 @@ impl CellStore {
             drop(self.reader.take_packed());
         }
         if let Some(leadership) = leadership.filter(|leadership| self.grains.needs_trim(leadership)) {
-            // The task fails only when the runtime shuts down.
+            // The task fails only if it panics or the runtime shuts down.
             drop(tokio::task::spawn_blocking(move || GrainOwner::grains(&*leadership).trim(&leadership)).await);
         }
     }

@@ -22,9 +22,9 @@ pub(super) struct HistoryWriteCache(Mutex<InFlightHistoryRows>);
 
 #[derive(Default)]
 struct InFlightHistoryRows {
-    /// The latest row of each key, with its commit ticket.
+    /// The latest history row for each row key, with the ticket of its commit.
     rows: HashMap<Bytes, (CommitTicket, Option<Bytes>)>,
-    /// The keys, roughly in commit order.
+    /// The keys in `rows` with their commit tickets, roughly in commit order. Used to evict applied rows.
     order: VecDeque<(CommitTicket, Bytes)>,
 }
 

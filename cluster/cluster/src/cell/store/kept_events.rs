@@ -298,7 +298,7 @@ impl EventRetention {
         }
     }
 
-    /// Decides what to delete next; `None` once the epoch has ended.
+    /// Returns the retention task's next action; `None` once the epoch has ended.
     fn next(&self, lead: &LeaderHandle) -> Option<RetentionAction> {
         let mut numbers = self.numbers.write();
         if !numbers.is_led_by(lead) {

@@ -95,8 +95,8 @@ impl OwningCell for CellLeadership {
         self.cell.floors.of(twin)
     }
 
-    /// The returned `begun` time is later than all commits of earlier terms, since the barrier that opened this term
-    /// follows those commits in the log.
+    /// The returned `begun` time is later than all commits of earlier terms, since this term began with a barrier entry
+    /// that follows those commits in the log.
     fn time(&self) -> OwnerTime {
         OwnerTime { owner: self.clock, begun: self.begun, now: self.cell.grains.clock().monotonic() }
     }
@@ -272,8 +272,8 @@ fn index_change(event: &TwinEvent) -> Option<RowChange> {
     }
 }
 
-/// The row that records a twin's progress in a change of many twins. It is committed in the same entry as the write to
-/// the twin.
+/// The row that records a twin's progress in a bulk change. It is committed in the same log entry as the write to the
+/// twin.
 fn fleet_step_change(twin: &TwinId, FleetStepDone { change, site, touched }: FleetStepDone) -> RowChange {
     /// Mirrors the progress row of the `twin-changes` crate. Only the variant that a grain writes is included.
     #[derive(serde::Serialize)]

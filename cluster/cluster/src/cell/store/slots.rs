@@ -18,7 +18,7 @@ record! {
     /// The row of a home slot.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub struct HomeSlotRow {
-        /// The version floor: all counters of a newly created twin in this slot start above it.
+        /// The version floor: all version numbers of a newly created twin in this slot start above it.
         pub floor: Floor,
         /// The lowest valid claim number. Lower claims are void and cannot create a twin, since another site may own
         /// the id by now.

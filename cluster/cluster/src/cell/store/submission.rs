@@ -135,8 +135,8 @@ impl CellStore {
     }
 
     fn try_admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
-        // Writes also need room in the dirty state, in the log and on the disk. The check includes the commands already
-        // in flight.
+        // Writes also need room in the budget for dirty rows, in the log and on disk. Except for alarms, the check also
+        // counts the bytes of the commands already in flight.
         match claim {
             BudgetClass::Read => Ok(()),
             BudgetClass::Alarms => self.budgets.admit_alarms(bytes as u64),

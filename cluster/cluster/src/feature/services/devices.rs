@@ -51,8 +51,8 @@ impl Devices<'_> {
         self.0.cell.sessions.creations(site)
     }
 
-    /// Whether a disconnected device is likely to reconnect soon, because its session has just ended or this node has
-    /// just become the leader.
+    /// Whether a disconnected device is likely to reconnect soon, because its gateway's session has just ended or this
+    /// node has just become the leader.
     pub fn may_reconnect(self, gateway: &GatewayId, twin: &TwinId) -> Result<bool, Refusal> {
         let time = self.0.cell.store.time()?;
         let is_new_leader = time.now.saturating_sub(time.begun) < TAKEOVER_AFTER;

@@ -19,7 +19,7 @@ impl OpenChangeRange<'_> {
         Ok(self.0.cell.directory.registry().cluster()?.open_changes)
     }
 
-    /// Commits `rows` to the first cell, together with the new range `open_changes`, in one log entry.
+    /// Commits `rows` together with the new range `open_changes`, in one log entry. Must be called on the first cell.
     pub async fn commit(
         self,
         lead: &LeaderHandle,

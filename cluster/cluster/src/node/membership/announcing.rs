@@ -29,7 +29,8 @@ enum AnnouncementAnswer {
 
 impl Membership {
     /// Announces this node's name and addresses, and checks its membership, whenever needed. Runs until the node stops,
-    /// is removed from the cluster, or finds that another process runs with its identity.
+    /// is removed from the cluster, or finds that another process runs with its identity. On a standalone node, returns
+    /// once the registry has the node's name and addresses.
     pub(crate) async fn announce(self: Arc<Self>) {
         tokio::select! {
             biased;

@@ -15,7 +15,7 @@ pub enum NodeChangeError {
     /// No node has this name.
     #[error("there is no node {name}; `twinctl node list` lists them")]
     NotFound {
-        /// The name.
+        /// The node name that was requested.
         name: String,
     },
     /// The cluster's current state does not allow the change, for example because the node is needed for a majority.

@@ -88,7 +88,7 @@ impl FreeSpaceProbe {
     }
 }
 
-/// Returns this node's replicas of further cells.
+/// A callback that returns this node's replicas of further cells.
 pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<CellDirectory>)> + Send + Sync>;
 
 /// The monitoring state for this node's replica of a further cell.

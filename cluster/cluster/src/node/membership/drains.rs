@@ -18,8 +18,8 @@ use crate::limits::{DRAIN_CHECK_INTERVAL, DRAIN_TELL_PAUSE, LEADERLESS_AFTER};
 use crate::node::routing::LeaderRoute;
 
 impl Membership {
-    /// Marks this node as drained, and transfers leadership if it leads. Fails without effect if no other node can
-    /// lead.
+    /// Marks this node as drained, and transfers leadership if it leads. Fails without effect if this is the only node,
+    /// or if the leadership transfer fails.
     pub(crate) async fn drain(&self, raft: &Raft) -> Result<(), NodeChangeError> {
         if self.others().is_empty() {
             return Err(NodeChangeError::Needed(format!(

@@ -18,7 +18,8 @@ impl Membership {
     /// Addresses of another cluster's nodes that treat this node as a member of their cluster. Always empty if this
     /// node's cluster has other nodes.
     pub(crate) fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
-        // The foreign nodes are unauthenticated, so trust them only if no other node depends on this node.
+        // The foreign nodes are unauthenticated, so report their connections only if no other node depends on this
+        // node.
         if !self.others().is_empty() {
             return BTreeSet::new();
         }

@@ -17,7 +17,7 @@ use crate::registry::directory::{CellDirectory, ClusterRow, InvitationRow};
 
 /// The prefix of a join token.
 const PREFIX: &str = "twj.";
-/// Maximum length of a join token, which includes the CA certificate.
+/// Maximum length of a join token's text, in bytes. The token includes the CA certificate.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// The token with which a new node joins the cluster. The node reads it from a file. Must be kept secret until it is
@@ -82,7 +82,7 @@ impl Membership {
     }
 
     /// Checks that an invitation may be created, and returns the cluster row with expired invitations removed. Fails if
-    /// the limit of invitations is reached, or if the node to be replaced is not lost.
+    /// the limit of invitations is reached, or if the node to be replaced does not exist or is not known to be offline.
     fn may_invite(&self, raft: &Raft, replaces: Option<&str>, now: WallTime) -> Result<ClusterRow, NodeChangeError> {
         if let Some(name) = replaces {
             let members = self.directory.node_table().members()?;

@@ -256,7 +256,8 @@ impl JoinHandler {
     }
 }
 
-/// Asks the members at `peers` (each `host:port`) round-robin to admit this node, until one accepts or refuses.
+/// Asks the members at `peers` (each `host:port`) round-robin to admit this node, until one accepts or refuses. Also
+/// gives up if an address is invalid, belongs to another cluster, or is not a peer address.
 pub async fn join(
     peers: &[String],
     tls: &PeerTls,

@@ -190,8 +190,8 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
     (is_leaving(raft.me) && due.iter().any(|row| !row.is_leaving)).then_some(MembershipStep::TransferLeadership)
 }
 
-/// Returns the voters after moving one follower's vote to a spare node, if that spreads the voters better across zones
-/// according to `VoterRule`. `due` lists the nodes that have caught up.
+/// Returns the voters after moving one follower's vote to a spare node, or `None` if no such move spreads the voters
+/// better across zones according to `VoterRule`. `due` lists the nodes that have caught up.
 fn spread_voters(due: &[&NodeRow], raft: &RaftMembers) -> Option<BTreeSet<ReplicaId>> {
     let fit = || due.iter().copied().filter(|row| !row.is_leaving && !raft.drained.contains(&row.replica));
     let home = &fit().find(|row| row.replica == raft.me)?.zone;

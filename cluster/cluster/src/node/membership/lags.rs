@@ -33,7 +33,7 @@ struct ReplicaLag {
 impl ReplicaLag {
     /// Updates `caught_up_at` from the replica's matched index.
     ///
-    /// **Invariant:** a busy replica that is always slightly behind still counts as keeping up.
+    /// **Invariant:** `caught_up_at` keeps advancing for a busy replica that is always slightly behind.
     fn sample(&mut self, matched: u64, committed: u64, now: Duration) {
         let (index, then) = self.awaited;
         if matched >= committed {

@@ -121,7 +121,7 @@ impl LineageAnswers {
 /// lists the nodes of the old cluster. Returns `true` if the result is final, and `false` if a node that did not
 /// respond must be asked again.
 pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &CellDirectory) -> Result<bool, LineageMismatch> {
-    // A node that has no rows yet has no vote either.
+    // A node without cluster metadata is not a voter yet, so it needs no check.
     let Ok(cell) = directory.cell() else { return Ok(true) };
 
     let is_recovered = directory.is_new_lineage();

@@ -99,7 +99,7 @@ pub struct NodeView {
     pub peer: Option<String>,
     /// When the node started. Known only for the local node.
     pub started_at: Option<WallTime>,
-    /// The node's Raft groups.
+    /// The node's Raft groups. Empty for a remote node, unless the local node leads.
     pub groups: Vec<GroupView>,
     /// A summary of the node's gateway sessions; `None` if the local node has no information about these sessions.
     pub gateways: Option<GatewaysSummary>,

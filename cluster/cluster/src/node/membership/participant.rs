@@ -96,7 +96,7 @@ impl Membership {
         self.roster.members().into_iter().filter(|member| member.replica != self.own.replica).collect()
     }
 
-    /// This node, according to the local registry. Its node number is 0 until the registry has rows.
+    /// This node, according to the local registry. Its node number is 0 until the registry lists it.
     pub(crate) fn this_node(&self) -> ClusterMember {
         self.roster.by_replica(self.own.replica).unwrap_or_else(|| self.own_member())
     }

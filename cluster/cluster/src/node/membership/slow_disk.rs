@@ -24,7 +24,7 @@ pub(super) fn is_slow_compared_to(own: Duration, other: Duration) -> bool {
     own >= SLOW_ROUND_MIN && own >= other * SLOWER_TIMES
 }
 
-/// The recent latencies of a node's log writes, in monotonic time.
+/// The recent latencies of a node's log writes. Timestamps are monotonic.
 #[derive(Debug, Default)]
 pub(super) struct LogWriteLatencies {
     /// The cumulative number of log writes at the time of the last sample. `took` is their total duration.

@@ -21,8 +21,8 @@ use super::role::NodeRole;
 use super::route::LeaderRoute;
 use crate::limits::{COPY_CHECK_INTERVAL, LEADER_SILENT_MAX};
 
-/// The local replica's staleness as last confirmed by a leader, in monotonic time. The fields are `None` until the
-/// first confirmation.
+/// The monotonic timestamps from which the local replica's staleness is computed. The fields are `None` until a leader
+/// first confirms them.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaStaleness {
     /// The replica has every entry that was committed before this time.

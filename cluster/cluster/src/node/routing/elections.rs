@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::limits::ELECTIONS_COUNTED_FOR;
 
-/// The completed elections that this node has observed, in monotonic time.
+/// The completed elections that this node has observed. Timestamps are monotonic.
 #[derive(Debug, Default)]
 pub(super) struct RecentElections {
     /// The latest term that had a leader.

@@ -97,8 +97,8 @@ impl LeaderRoute {
         peers.links().open_rest(to.replica, client, is_download).await
     }
 
-    /// Opens a connection to the active node's device server, on behalf of a device. The returned future resolves when
-    /// that node is no longer the active one.
+    /// Opens a connection to the active node's device server, on behalf of a device. Also returns a future that
+    /// resolves when that node is no longer the active node.
     pub(crate) async fn open_device(
         &self,
         client: DeviceConnectionInfo,

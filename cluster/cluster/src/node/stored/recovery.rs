@@ -83,7 +83,7 @@ pub enum RecoveryError {
         /// The disk's position among the additional disks, counted from 1.
         number: usize,
     },
-    /// A row of a feature that this release does not have.
+    /// A row belongs to a feature that this release does not support.
     #[error("rows of type {0} belong to a feature that this release does not support: use the release that wrote them")]
     UnsupportedRows(&'static str),
     /// A twin's row is invalid.

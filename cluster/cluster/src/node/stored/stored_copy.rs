@@ -26,7 +26,7 @@ pub(crate) struct OfflineCellCopy {
 }
 
 record! {
-    /// The leading field of a stored part, which is one batch of rows copied by a site move.
+    /// Decodes only the leading field of a stored part. A part is one batch of rows copied by a site move.
     struct MovedPartRows {
         pub rows: Vec<RowChange>,
     }

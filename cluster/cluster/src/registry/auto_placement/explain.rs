@@ -21,7 +21,7 @@ const NOT_MEASURED_YET: &str = "the nearest cell is not known yet: the site's ro
 pub enum PlacementReason {
     /// The cluster has one cell.
     OneCell,
-    /// An operator has pinned the site to its cell.
+    /// An operator has pinned the site to its cell, or the site is the default site, which cannot move.
     Pinned,
     /// There are too few measurements.
     Unmeasured,
@@ -29,7 +29,8 @@ pub enum PlacementReason {
     Nearest,
     /// Another cell is nearer, but has not been nearer for long enough yet.
     Waiting,
-    /// The site should move, but the move is blocked for now.
+    /// The site should move, but the move was deferred. If the cause was an unstable cluster, the measurements have
+    /// also restarted.
     Held,
     /// The site is moving, or is about to move.
     Moving,
@@ -59,8 +60,8 @@ pub struct PlacementExplanation {
     pub detail: String,
     /// The gateway that answered the latest survey, and when.
     pub measured: Option<(GatewayName, WallTime)>,
-    /// The distances from the latest survey. If there is no survey, lists only the site's own cell, with the round-trip
-    /// time of its gateways' links.
+    /// The distances from the latest survey. If there is no survey, lists only the site's own cell, with the lowest
+    /// round-trip time of the site's connected gateways.
     pub distances: Vec<CellDistance>,
 }
 

@@ -129,7 +129,8 @@ impl AutoPlacement {
         Ok(AutoMoveAnswer::Begun)
     }
 
-    /// Describes a node capability that the site uses, and would lose in the cell `to`.
+    /// Describes a node capability that the site uses and would lose by moving to the cell `to`; `None` if it would
+    /// lose none.
     async fn lost_ability(&self, site: &SiteId, from: CellId, to: CellId) -> Result<Option<String>, Refusal> {
         let node = self.cell.node();
         let profiles = node.profiles().await?;
@@ -143,8 +144,8 @@ impl AutoPlacement {
         Ok(old.lost_on(new, uses_mqtt).map(|ability| format!("the leader of the nearer cell runs without {ability}")))
     }
 
-    /// Returns why the cluster is unstable, if it is: a node is offline or drained, or a cell is missing a voter.
-    /// Leaders may then be away from their usual nodes, so measured distances are unreliable.
+    /// Returns why the cluster is unstable, if it is: a node is offline or drained, or a cell lacks its leader or a
+    /// voter. Cells may then have temporary leaders, so measured distances are unreliable.
     async fn instability(&self) -> Result<Option<String>, Refusal> {
         let view = self.cell.registry().overview_of_all_cells().await?;
         let absent = view.nodes.iter().find_map(|node| match node.state {

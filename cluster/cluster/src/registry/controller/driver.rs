@@ -126,7 +126,8 @@ pub(crate) async fn run_controller(first: CellHandle, _lead: LeaderHandle) {
 }
 
 impl Controller {
-    /// Takes at most one step, and returns a description of the current activity.
+    /// Carries out at most one step of the plan. Returns a description of the current activity, or `None` if there is
+    /// nothing to do.
     async fn round(&mut self, node: &NodeHandle) -> Result<Option<String>, Refusal> {
         if !node.registry.has_further_cells() && !node.registry.cluster()?.balances {
             return Ok(None);

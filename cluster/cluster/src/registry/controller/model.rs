@@ -14,7 +14,7 @@ use crate::registry::directory::CellRow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fitness {
     Ready,
-    /// Online, but only recently started, or with a slow disk.
+    /// Online, but the node has recently started or resumed, responds slowly, or has a slow disk.
     Settling,
     /// Drained, catching up, or unable to write.
     Unfit,
@@ -46,7 +46,7 @@ pub(crate) struct CellReport {
     pub(super) wanted: BTreeSet<ReplicaId>,
     /// The members that respond and have caught up.
     pub(crate) current: BTreeSet<ReplicaId>,
-    /// The cell's load; `None` if it was not requested, or is still being counted.
+    /// The cell's load; `None` if it was not requested, is still being counted, or one of the cell's sites is moving.
     pub(super) load: Option<CellLoad>,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct CellLoad {
     pub(super) movable: Vec<MovableSite>,
 }
 
-/// A site that is not pinned.
+/// A site that is neither pinned nor being deleted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct MovableSite {
     pub(super) id: SiteId,
@@ -70,7 +70,7 @@ pub(super) struct MovableSite {
 #[derive(Clone, Debug)]
 pub(super) struct CellModel {
     pub(super) row: CellRow,
-    /// The leader's report; `None` if no leader responds.
+    /// The leader's report; `None` if no leader responds, or the cell is being recovered.
     pub(super) report: Option<CellReport>,
     /// Whether the cell has had the same leader, or no leader, for `SETTLE_TIME`.
     pub(super) is_settled: bool,

@@ -13,7 +13,7 @@ use crate::node::{NodeHandle, member_request};
 /// One node's uptime and outages, by the controller's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
-    /// When the node came up; `None` if it is down.
+    /// When the node came up; `None` if it is silent or its disk does not accept writes.
     up_since: Option<Duration>,
     has_failed: bool,
     /// When the node last announced a stop, or was seen drained.

@@ -46,12 +46,12 @@ pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<
     begin_move_when_free(cluster, &cell.row, lost, target, text)
 }
 
-/// Moves a replica off a leaving node, while the cell's other voters are healthy.
+/// Moves a replica off a leaving node, provided that the cell's other voters are healthy.
 fn replace_leaving(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<Step>, String> {
     let row = &cell.row;
     let is_current = |voter: &ReplicaId| cell.report.as_ref().is_some_and(|report| report.current.contains(voter));
     let leaving = row.voters.iter().copied().filter(|voter| cluster.fitness(*voter) == Fitness::Leaving);
-    // Start with a voter that is offline or lagging, since the other voters cannot be replaced until that voter is.
+    // Replace an offline or lagging voter first, since that voter blocks the replacement of the others.
     let Some(from) = leaving.min_by_key(is_current) else {
         return Ok(None);
     };
@@ -134,8 +134,8 @@ fn end_move(cluster: &ClusterModel, cell: &CellModel, leaving: ReplicaId, target
 }
 
 /// Moves a replica if that improves its cell's `VoterRank`. Otherwise moves a replica to a node that has at least two
-/// fewer replicas than the source node, choosing the largest difference. No move makes the replicas less evenly spread,
-/// so the process terminates.
+/// fewer replicas than the source node, choosing the largest difference. Each move improves the rank, or keeps the rank
+/// and evens out the replica counts, so the process terminates.
 pub(super) fn even_out(cluster: &ClusterModel) -> Option<Step> {
     let mut moves = Vec::new();
     for cell in

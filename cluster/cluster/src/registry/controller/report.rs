@@ -46,8 +46,8 @@ impl NodeHandle {
     }
 }
 
-/// Computes the cell's load. Each call counts only a bounded number of twins. Returns `None` while any site is moving,
-/// or its twins have not been counted yet. Does blocking I/O.
+/// Computes the cell's load. Each call counts only a bounded number of twins. Returns `None` if any of the cell's sites
+/// is moving or has not been counted yet, or if another call is in progress. Does blocking I/O.
 fn load_of(cell: &CellHandle) -> Result<Option<CellLoad>, Refusal> {
     let Some(mut sizes) = cell.site_sizes.try_lock() else { return Ok(None) };
     let sites = cell.node.registry.sites_in(cell.id)?;

@@ -42,8 +42,8 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     let rank = |node: &&NodeModel| {
         let cells_in_zone = cells.iter().filter(|cell| cell.row.zone == node.zone).count();
         let nodes_in_zone = cluster.nodes.iter().filter(|other| other.zone == node.zone).count();
-        // The active node ranks last among otherwise equal nodes. If it led the new cell, the first cell's leadership
-        // would move away from it before the other nodes each lead a cell.
+        // The active node ranks last among otherwise equal nodes. If it led the new cell while another node leads no
+        // cell, the controller would move the first cell's leadership to that other node.
         let is_active = cluster.cells.first().and_then(CellModel::leader) == Some(node.replica);
         let led = cluster.led_by(node.replica).count();
         (cells_in_zone / nodes_in_zone, led, is_active, cluster.replica_count(node.replica))

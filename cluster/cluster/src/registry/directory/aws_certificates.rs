@@ -150,7 +150,8 @@ impl AwsClients<'_> {
         if row.all_things { Ok(()) } else { self.others(row.things, thing).map(drop) }
     }
 
-    /// Returns the things that still exist, other than `thing`. Fails if adding `thing` would exceed the limit.
+    /// Returns the entries of `things` that still exist, other than `thing`. Fails if adding `thing` would exceed
+    /// `CERTIFICATE_THINGS_MAX`.
     fn others(self, things: Vec<ThingRow>, thing: &TwinId) -> Result<Vec<ThingRow>, Refusal> {
         let mut alive = Vec::with_capacity(things.len() + 1);
         for other in things.into_iter().filter(|other| other.thing != *thing) {

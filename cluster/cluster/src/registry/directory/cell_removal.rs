@@ -28,7 +28,7 @@ pub enum CellChangeError {
         /// The requested cell name.
         name: String,
     },
-    /// The cell has sites, or a site is moving to or from it.
+    /// The cell has sites, a site is moving to or from it, or it is the first cell.
     #[error("{0}")]
     NotEmpty(String),
     /// The cell still has a majority, so it needs no recovery.

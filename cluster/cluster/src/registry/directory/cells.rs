@@ -51,7 +51,7 @@ impl CellDirectory {
         scan.rows.iter().map(|(_, value)| decode("cell", value).map_err(unreadable)).collect()
     }
 
-    /// The name of a cell.
+    /// The name of a cell. Returns `FIRST_CELL_NAME` if the local registry has no row for the cell.
     pub(crate) fn name_of_cell(&self, cell: CellId) -> Result<String, Refusal> {
         let row = self.cells()?.into_iter().find(|row| row.cell == cell);
         Ok(row.map(|row| row.name).filter(|name| !name.is_empty()).unwrap_or_else(|| FIRST_CELL_NAME.to_owned()))
@@ -63,7 +63,7 @@ impl CellDirectory {
         Ok(self.cells()?.iter().map(|row| row.cell).fold(counted.max(FIRST_CELL), CellId::max))
     }
 
-    /// A cell's row; `None` if the cell was removed, or is newer than the local registry.
+    /// A cell's row; `None` if the group was removed, was replaced in a recovery, or is newer than the local registry.
     pub(crate) fn cell_row(&self, cell: CellId) -> Result<Option<CellRow>, Refusal> {
         self.get(Family::Cell, &cell_family::key(cell), "cell")
     }

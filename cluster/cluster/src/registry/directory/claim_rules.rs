@@ -95,8 +95,9 @@ pub(crate) fn settled_epoch(placed: Option<&SiteRow>, latest_move: Option<&MoveR
     placed.filter(|_| !latest_move.is_some_and(MoveRow::is_under_way)).map(|row| row.epoch)
 }
 
-/// Whether a twin id that a further cell has freed may be granted to another site. `asked_at` and `now` are the
-/// [`settled_epoch`] of the site that holds the id, before the cell was asked to free the id and at present.
+/// Whether a twin id that a further cell has freed may be granted to another site. `asked_at` is the [`settled_epoch`]
+/// of the site that holds the id, read before the cell was asked to free the id. `now` is that site's current settled
+/// epoch.
 ///
 /// If the site moved in between, the cell's response proves nothing: the home slots in the site's new cell may not have
 /// voided the claim, so that cell could still create the twin. The cell that was asked may also not know that the id

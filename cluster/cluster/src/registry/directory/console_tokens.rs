@@ -41,8 +41,8 @@ impl TokenStore<'_> {
         Ok(self.token(&parent.name)?.is_some_and(|row| row.hash == parent.hash && !row.has_ended(now)))
     }
 
-    /// Creates a console token from an admin token. The same commit deletes expired console tokens, and the admin
-    /// token's oldest console token if the admin token has reached its limit.
+    /// Creates a console token from an admin token. The same commit deletes expired console tokens. If the admin token
+    /// already has `CONSOLE_TOKENS_MAX` console tokens, the commit also deletes the oldest of them.
     ///
     /// # Errors
     /// [`TokenError::NotFound`]: the admin token was revoked, or has expired.

@@ -378,7 +378,7 @@ impl CellDirectory {
         found
     }
 
-    /// Resolves when this leadership has ended.
+    /// Resolves when the leadership `lead` has ended.
     pub(crate) async fn is_over(&self, lead: &LeaderHandle) {
         let mut ready = self.readiness();
         while self.lead().is_ok_and(|now| now.epoch == lead.epoch) {

@@ -25,7 +25,7 @@ impl NodeTable<'_> {
         Ok(lacking.map(|(_, node)| node.name.clone()))
     }
 
-    /// Lists the named features that are in use, by name.
+    /// Returns the names of all named features that are in use.
     pub(crate) fn features_in_use(self) -> Result<Vec<String>, Refusal> {
         let scan =
             self.directory.registry().reader().scan(Family::Feature, &[], None, usize::MAX).map_err(unreadable)?;

@@ -99,7 +99,8 @@ impl MoveRow {
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Cancelling, reason, ..self.clone() })
     }
 
-    /// Returns the row that marks the move as finished. It is committed once only one cell has the site's rows.
+    /// Returns the row that marks the move as finished. The row is committed when the site's rows remain in only one
+    /// cell.
     pub(crate) fn over(&self) -> Self {
         Self { step: MoveStep::Over, ..self.clone() }
     }

@@ -15,8 +15,11 @@ use crate::rows::encode;
 
 impl CellDirectory {
     /// Begins to move a site from the cell `from` to the cell `to`, or marks the site as settled if they are equal.
-    /// `seen` is the move row on which the decision was based. Returns `false`, and changes nothing, if that row has
-    /// changed, or if either cell is busy with a move.
+    /// `seen` is the move row on which the decision was based.
+    ///
+    /// Returns `false`, and changes nothing, if that row has changed, or if the site is pinned, moving, being deleted
+    /// or not in `from`. A move also does not begin if either cell is busy with another move, is being recovered, or
+    /// was removed.
     ///
     /// **Invariant:** an automatic move never overrides an operator. An operator's decision changes the row, which is
     /// compared under the write lock.

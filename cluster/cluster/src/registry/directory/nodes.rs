@@ -195,7 +195,8 @@ impl NodeTable<'_> {
 /// files. Otherwise two nodes would vote under one id.
 pub async fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
     let mut nodes = nodes_of(storage);
-    // After a crash, the latest joins may exist only in the log. An unreadable log fails the node's start later.
+    // After a crash, the latest joins may exist only in the log. Read errors are ignored here, because an unreadable
+    // log makes the node's startup fail later.
     if let Ok(mut tail) = storage.log_tail(FIRST_CELL).await {
         while !is_founder_among(&nodes, key)
             && let Ok(Some(rows)) = tail.next().await
@@ -214,9 +215,8 @@ fn is_founder_among(nodes: &[NodeRow], key: &[u8; 32]) -> bool {
         && nodes.iter().any(|row| row.replica == FOUNDING_REPLICA && row.key == *key)
 }
 
-/// Whether a stopped node's storage belongs to a cluster that was not founded by the node with `key`, because that node
-/// either joined later, or is not a member. Returns `false` for restored or recovered storage, from which any node may
-/// start.
+/// Whether a stopped node's storage holds a cluster whose founder is not the node with `key`: that node joined later,
+/// or is not a member. Returns `false` for restored or recovered storage, from which any node may start.
 pub fn is_storage_of_non_founder(storage: &Storage, key: &[u8; 32]) -> bool {
     let Ok(reader) = storage.reader().group(FIRST_CELL) else { return false };
     let cluster = reader.get(Family::Cluster, &cluster_family::key()).ok().flatten();

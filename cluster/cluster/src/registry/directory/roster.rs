@@ -11,8 +11,8 @@ use twin_storage::consensus::ReplicaId;
 
 use super::directory::CellDirectory;
 
-/// The cluster's state as a new node learns it when it joins, before it has any rows. Stored in the node's data
-/// directory.
+/// The cluster information that a new node receives when it joins, before its replica has any rows. Stored in the
+/// node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedCluster {
     /// This node's random replica id.

@@ -198,7 +198,7 @@ impl CellRow {
         self.leaving.and(self.voters.last().copied())
     }
 
-    /// The row of the first cell in this lineage.
+    /// Creates the first cell's row with the given lineage.
     pub(crate) fn first(lineage: u64) -> Self {
         Self {
             cell: crate::FIRST_CELL,

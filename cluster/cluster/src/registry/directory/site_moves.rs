@@ -207,8 +207,10 @@ impl CellDirectory {
     /// If the site is being copied away from `to`, cancels that move.
     ///
     /// # Errors
-    /// The site is already moving to a cell other than `to`, and the request does not cancel that move or comes too
-    /// late to cancel it.
+    /// - `reason` is too long, or the site is the default site, does not exist, or is being deleted.
+    /// - Either cell was removed or is being recovered.
+    /// - Another move of the site is in progress, and the request does not cancel that move or comes too late to cancel
+    ///   it.
     pub(crate) async fn ask_move(
         &self,
         site: &SiteId,

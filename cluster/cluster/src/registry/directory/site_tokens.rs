@@ -59,11 +59,11 @@ impl TokenCounts {
     }
 }
 
-/// Caches the counts after the latest token creation, so that creating thousands of tokens does not scan all tokens
-/// each time.
+/// Caches the token counts after the latest token creation, so that creating thousands of tokens does not scan all
+/// tokens each time.
 ///
-/// **Invariant:** the counts are valid only for the leadership that computed them, and every change of the counted
-/// tokens clears them before it commits.
+/// **Invariant:** the counts are valid only for the leadership that computed them. Every change to the counted tokens
+/// clears the cache before it commits.
 #[derive(Default)]
 pub(super) struct CachedTokenCounts(Mutex<Option<(LeaderEpoch, TokenCounts)>>);
 

@@ -145,7 +145,8 @@ pub struct AuthenticatedAdmin {
 /// Why a token failed authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenRejection {
-    /// The token does not exist or was revoked. The caller cannot tell the two cases apart.
+    /// The token does not exist or was revoked, the secret is wrong, or the token's site or parent token is gone. The
+    /// caller cannot tell these cases apart.
     Unknown,
     /// The token has expired; only a caller with its secret learns this.
     Expired {

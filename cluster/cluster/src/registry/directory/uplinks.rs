@@ -53,7 +53,7 @@ impl UplinkRow {
 }
 
 impl CellDirectory {
-    /// Passes the uplink to `holder`, if its epoch still equals `epoch`. Returns `false` otherwise.
+    /// Passes the site's uplink to `holder`, if the uplink's epoch still equals `epoch`. Returns `false` otherwise.
     pub(crate) async fn pass_uplink(
         &self,
         site: &SiteId,

@@ -94,8 +94,9 @@ impl Fleet {
         })
     }
 
-    /// Replaces the placeholder with the box's key. Returns the product key and, if `lists_devices` is set, the devices
-    /// that the gateway last served. Returns `None` if the gateway's current key is neither `placeholder` nor `key`.
+    /// Replaces the placeholder with the box's key. Returns the product key and, if `lists_devices` is set, the ids of
+    /// the devices that the gateway last served, up to `INHERITED_IDS_BYTES_MAX` in total. Returns `None` if the
+    /// gateway's current key is neither `placeholder` nor `key`.
     pub(super) async fn install(
         &self,
         gateway: &GatewayId,

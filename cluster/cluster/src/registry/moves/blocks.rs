@@ -82,7 +82,7 @@ impl BlockWatches {
 
 /// The old cell's side of copying blocks.
 impl SiteMoves {
-    /// Reads the page at a cursor, and returns it with the next cursor.
+    /// Reads the page of series blocks at `cursor`, and returns it with the next cursor.
     #[boxed_future]
     pub(super) async fn read_blocks(
         &self,
@@ -148,7 +148,7 @@ impl SiteMoves {
 
 /// The new cell's side of copying blocks.
 impl SiteMoves {
-    /// Copies the page at a cursor, and returns the next cursor.
+    /// Copies the page of series blocks at `cursor` from the cell `from`, and returns the next cursor.
     #[boxed_future]
     pub(super) async fn copy_blocks(
         &self,
@@ -231,7 +231,8 @@ impl SiteMoves {
     }
 }
 
-/// Reads the current rows for `keys`, in order, stopping once they reach the size limit of a part. Does blocking I/O.
+/// Reads the current rows for `keys`, in order, stopping once their total size reaches `MOVE_PART_BYTES`. Does blocking
+/// I/O.
 fn read_keys(reader: &GroupReader, keys: Vec<Bytes>) -> Result<Vec<RowChange>, Refusal> {
     let mut rows = Vec::new();
     let mut bytes = 0;

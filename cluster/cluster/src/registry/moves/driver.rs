@@ -20,7 +20,7 @@ use crate::registry::directory::moves::{MoveRow, MoveStep};
 use crate::registry::directory::{ClaimRow, claim_rules};
 use crate::run_blocking;
 
-/// Signals to the drivers of moves on this node.
+/// The state that controls this node's site move drivers: a wake-up notification, holds, and test breakpoints.
 #[derive(Debug, Default)]
 pub(crate) struct MoveSignals {
     /// Notified when a move has begun.

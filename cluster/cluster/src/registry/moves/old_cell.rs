@@ -115,7 +115,8 @@ impl SiteMoves {
     pub(super) async fn redirect_gateways(&self, site: &SiteId, number: u64, to: CellId) -> Result<(), Refusal> {
         self.cell.directory.lead()?;
         self.check_move_is_committed(site, number).await?;
-        // Ignore a delayed task: by the time it arrives, the site has either left this cell or moved back to it.
+        // Ignore a delayed task whose move no longer seals the site: the site has since left this cell, or has moved
+        // back to it.
         if self
             .cell
             .directory

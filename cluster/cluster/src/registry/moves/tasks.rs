@@ -26,7 +26,7 @@ twin_core::requests! {
         Seal -> u64 { Sealed(epoch) => epoch },
         /// Old cell: read the part of the sealed site at this cursor.
         Read(Option<SiteCopyCursor>) -> SiteRowsPart { Part(part) => part },
-        /// New cell: copy some parts from the given old cell.
+        /// New cell: copy the site's next few parts from the given old cell.
         Copy(CellId) -> bool { Copied(is_complete) => is_complete },
         /// New cell: serve the site, at this epoch.
         Open(u64) -> () { Done => () },

@@ -30,7 +30,7 @@ pub struct Calls(Automation);
 pub struct Called {
     /// The response.
     pub response: CallResponse,
-    /// The response is replayed from an earlier attempt with the same idempotency key.
+    /// True if the response is replayed from an earlier attempt with the same idempotency key.
     pub is_replayed: bool,
 }
 
@@ -45,7 +45,8 @@ impl Calls {
     /// treated as missing.
     ///
     /// # Errors
-    /// After [`Refusal::Unavailable`] the outcome is unknown. After any other error, this attempt has had no effect.
+    /// After [`Refusal::Unavailable`] the outcome is unknown. After any other error, this attempt has committed no turn
+    /// of the behaviour, but may have created the twin from a template.
     pub async fn call(&self, twin: &TwinId, limit: Option<&SiteId>, call: Call) -> Result<Called, Refusal> {
         let Self(automation) = self;
         let runtime = automation.leader()?.runtime;

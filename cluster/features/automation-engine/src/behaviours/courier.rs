@@ -30,9 +30,11 @@ use crate::limits::{CELL_TIMEOUT, DELIVERIES_IN_FLIGHT, PAGE, RETRY_PAUSE};
 pub enum Receipt {
     /// The message is in the receiver's mailbox.
     Accepted,
-    /// The site has no such twin, or the twin's behaviour does not accept the message.
+    /// The site does not exist or is being deleted, it has no such twin, or the twin's behaviour does not accept the
+    /// message.
     Undeliverable,
-    /// The mailbox is full, the site is moving, or the outcome is unknown.
+    /// The delivery must be retried, for example because the mailbox is full, the site is moving, or the outcome is
+    /// unknown.
     Retry,
 }
 
@@ -198,8 +200,8 @@ impl Automation {
         Ok(answers.into_iter().map(receipt).collect())
     }
 
-    /// Returns a message to its sender in `site`. The mailbox accepts the message even when full. Its size stays
-    /// bounded, since the site's turns cannot send further messages while the mailbox is full.
+    /// Returns a message to its sender in `site`. The mailbox accepts the message even when full. The mailbox's size
+    /// stays bounded, since the site's turns cannot send further messages while the mailbox is full.
     async fn take_back(&self, site: &SiteId, message: Message) -> Result<TwinResponse, Refusal> {
         let leader = self.leader()?;
         let post = |batch: &mut Batch<'_>| {

@@ -17,9 +17,9 @@ use crate::limits::RUNNER_RETRY_PAUSE;
 const CODE_MEMBERS: [&str; 3] = ["script", "language", "sha256"];
 
 impl Automation {
-    /// Creates or replaces a behaviour from its `where`, `on`, `fromSites`, `fromGateways` and `run`, and its script's
-    /// name and code. If `script` is `None`, an existing behaviour keeps its code. The code is compiled first, and a
-    /// syntax error is refused with its line number.
+    /// Creates or replaces a behaviour. `members` holds the definition's `where`, `on`, `fromSites`, `fromGateways` and
+    /// `run`. `script` holds the script's name and code; if it is `None`, an existing behaviour keeps its code. The
+    /// code is compiled first, and a syntax error is refused with its line number.
     pub async fn put_behaviour(
         &self,
         name: &DefinitionName,

@@ -39,7 +39,7 @@ pub(crate) async fn expire(leader: &Leader) {
     }
 }
 
-/// Deletes one page of a site's expired rows. Returns whether any row had expired.
+/// Deletes one page of a site's expired rows. Returns whether any row was deleted.
 async fn expire_page(leader: &Leader, site: &SiteId) -> Result<bool, Refusal> {
     let epoch = leader.open_epoch(site).ok_or_else(owner_changed)?;
     let end = keys::kept_call(site, leader.runtime.running_time(site).ok_or_else(owner_changed)?, None);

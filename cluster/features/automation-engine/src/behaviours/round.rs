@@ -157,7 +157,8 @@ async fn ask_for_many_reminders(leader: &Leader) -> bool {
 }
 
 impl Claimed {
-    /// Handles the grain's response to a turn. Returns when to serve the twin again, if the turn's cause stays queued.
+    /// Handles the grain's response to a turn. If the turn's cause stays queued, the result says when to serve the twin
+    /// again.
     fn settle(&mut self, leader: &Leader, ran: Ran, response: Result<TwinResponse, Refusal>) -> Option<Next> {
         match (response, ran.call) {
             (Ok(TwinResponse::Done), _) => {}

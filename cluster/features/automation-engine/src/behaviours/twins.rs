@@ -25,7 +25,7 @@ use crate::feature::Automation;
 pub struct PostedMessage {
     /// The message's id.
     pub id: String,
-    /// An earlier request with the same idempotency key has committed the message.
+    /// True if an earlier request with the same idempotency key already committed the message.
     pub is_replayed: bool,
 }
 
@@ -37,20 +37,21 @@ pub struct DryRun {
     pub input: String,
     /// The JSON that the code returned, if any.
     pub output: Option<Vec<u8>>,
-    /// Why the turn would fail. Filters and the twin's own limits are not checked.
+    /// Why the turn would fail. Covers only the code and its output: filters on writes and the twin's own limits are
+    /// not checked.
     pub error: Option<String>,
     /// The lines that the code logged.
     pub logs: Vec<String>,
 }
 
 impl Automation {
-    /// Reads the state of a twin's behaviour; `None`: no behaviour selects the twin.
+    /// Reads the state of a twin's behaviour. Returns `None` if no behaviour selects the twin.
     pub async fn behaviour(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Option<BehaviourView>, Refusal> {
         self.ask_twin(twin, limit, twin_request::Behaviour).await
     }
 
-    /// Commits a back office's message to a twin's mailbox. `once` holds the request's idempotency key. Returns `None`
-    /// if the twin has no behaviour that accepts messages.
+    /// Commits a message from the back office to a twin's mailbox. `once` holds the request's idempotency key. Returns
+    /// `None` if the twin has no behaviour that accepts messages.
     pub async fn send_message(
         &self,
         twin: &TwinId,

@@ -244,7 +244,7 @@ impl SiteRows<'_> {
 
     /// Assigns each point to the tenure in which it was measured.
     fn add_points(&mut self, twin: &TwinId, points: Vec<Point>) -> Result<(), Refusal> {
-        // A full record may have dropped the twin's departure.
+        // The twin's timeline is missing if its departure was dropped from a full record.
         let timeline = self.timelines.entry(twin.clone()).or_insert_with(|| Timeline(vec![Departure::open(None)]));
         let index = |point: &Point| timeline.index_of_step(point.start_s, self.layout.step_s);
         let mut more = 0;
@@ -316,7 +316,7 @@ impl SiteRows<'_> {
         })
     }
 
-    /// Whether the series covers a tenure of the twin that has no known reading at or before `at`.
+    /// Returns true if any of the twin's tenures is covered by the series, but has no known reading at or before `at`.
     fn may_begin_at(&self, twin: &TwinId, at: WallTime) -> bool {
         let mut tenures = self.timelines.get(twin).into_iter().flat_map(|timeline| timeline.0.iter().enumerate());
         tenures.any(|(index, end)| {

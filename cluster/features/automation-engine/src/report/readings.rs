@@ -220,7 +220,7 @@ impl Readings {
 }
 
 /// Infers the cause of a gap from the alarms of its device and of its site. Alarms explain a gap only if they were open
-/// for at least half of its length minus `grace_ms`, the delay before such an alarm opens.
+/// for at least `(gap length - grace_ms) / 2` of it. `grace_ms` is the delay before such an alarm opens.
 pub(super) fn cause(gap: &Range<WallTime>, of_device: &[Alarm], of_site: &[Alarm], grace_ms: i64) -> GapCause {
     let explain = |alarms: &[Alarm], is_relevant: fn(&Alarm) -> bool| {
         let overlap = |alarm: &Alarm| {

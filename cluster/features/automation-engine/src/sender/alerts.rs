@@ -71,7 +71,7 @@ async fn repeat_all(
             never = async { pause(OTHER_SITES_WAIT_MAX).await; drop(lock); std::future::pending().await } => never,
         };
 
-        // Do not retry a rejected request: Alertmanager still stores its valid alerts.
+        // Do not retry a rejected request: Alertmanager still stores the valid alerts in that request.
         if let Some(failure) = failure.as_ref().filter(|failure| failure.kind != FailureKind::Rejected) {
             count(&leader.runtime.settings.counters.delivery_failures, 1);
             failures_in_a_row += 1;

@@ -53,7 +53,8 @@ impl Changes {
         self.cell.ask::<Self, _>(cell, change_task::ReadKeys { tags: keys.tags.clone(), after }).await
     }
 
-    /// Reads the values of `tags` for one page of twins, skipping twins that lack any of these tags.
+    /// Reads the values of `tags` for one page of twins, skipping twins that lack any of these tags, or whose values
+    /// exceed `KEY_BYTES_MAX` in total.
     pub(crate) async fn read_keys(&self, tags: &[Path], after: Option<String>) -> Result<ChangeTaskDone, Refusal> {
         let (found, next) = self.matching_twins("true", after).await?;
         let tags: Arc<[Path]> = tags.into();
@@ -79,8 +80,8 @@ impl Changes {
         self.read_blocking(read).await
     }
 
-    /// Adds to the change the twins in one page of a cell that the list's stored lines select. Returns the number of
-    /// newly added twins, and the cursor of the next page.
+    /// Reads one page of a cell's twins, and adds to the change the twins that the list's stored lines select. Returns
+    /// the number of newly added twins, and the cursor of the next page.
     pub(crate) async fn find_listed_twins(
         &self,
         number: u64,

@@ -145,11 +145,12 @@ impl ChangeList {
         Ok(outcomes)
     }
 
-    /// Completes the list, and starts the change if `begins` is set. Otherwise the faults can be reviewed first, and
-    /// [`Changes::resume`] starts the change without the faulty lines.
+    /// Completes the list, and starts the change if `begins` is set and the list has a usable line. Otherwise the
+    /// faults can be reviewed first, and [`Changes::resume`] starts the change without the faulty lines.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`] if another node has become leader.
+    /// [`Refusal::Unavailable`] if another node has become leader, and `ChangeError::Begun` if the change no longer
+    /// waits for a list.
     pub async fn end(self, begins: bool) -> Result<ChangeView, ChangeError> {
         let twins = self.twins;
         let ended = |row: &mut crate::model::ChangeRow| {
@@ -271,8 +272,8 @@ fn fault_of(
     Ok(text.map(|path| ListFault::TextForNumber(path.to_string())))
 }
 
-/// Finds the first path at which the patch has a string, but the twin has a desired or reported number. Such a mismatch
-/// indicates that a price list's numbers were read as text.
+/// Finds the first path at which the patch has a string, but the twin has a desired number, or a reported number and no
+/// desired value. Such a mismatch indicates that a price list's numbers were read as text.
 fn text_for_number(
     stored: &StoredTwin<'_>,
     patch: &Value,

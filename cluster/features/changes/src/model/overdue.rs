@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The recent counts of one site's unconfirmed twins in one change.
 #[derive(Debug)]
 pub(crate) struct UnconfirmedHistory {
-    /// Monotonic times, each with the number of twins that are overdue from then on. The numbers are strictly
-    /// increasing, so the list's length is at most the number of twins plus one.
+    /// Pairs of a monotonic time and the number of twins that are overdue from that time on. The twin counts are
+    /// strictly increasing, so the list's length is at most the number of twins plus one.
     steps: Vec<(Duration, u64)>,
     /// The numbers of pending and of unconfirmed twins in the previous count.
     previous: (u64, u64),

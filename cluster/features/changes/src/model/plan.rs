@@ -23,7 +23,7 @@ record! {
         pub desired: Option<Value>,
         /// Earliest start, by the leader's wall clock.
         pub start_at: Option<WallTime>,
-        /// The waves, in order. Empty: all twins at once.
+        /// The waves, in order. If empty, all twins are changed in a single wave.
         pub waves: Vec<RolloutWave>,
         /// The conditions for advancing to the next wave, and for halting.
         pub rule: WaveAdvanceRule,
@@ -140,7 +140,7 @@ pub enum ChangeTargets {
     Where(String),
     /// Twins of a list, each with its own values.
     List,
-    /// The twins that the given change has changed, in order to revert that change.
+    /// The twins that the given change has changed. The new change reverts the given change.
     Revert(ChangeId),
 }
 

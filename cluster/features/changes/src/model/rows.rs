@@ -91,7 +91,7 @@ record! {
         pub(crate) placement: u64,
         /// The cell being searched.
         pub(crate) cell: CellId,
-        /// Cursor in that cell; `None`: its beginning.
+        /// The search's cursor within that cell; `None` to start at the cell's first twin.
         pub(crate) after: Option<String>,
     }
 }

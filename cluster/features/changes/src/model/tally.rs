@@ -153,7 +153,7 @@ impl ChangeTwinCounts {
         self.waiting + self.open() + self.answered() + self.failed + self.unknown
     }
 
-    /// Twins whose devices have not answered.
+    /// Number of patched twins whose devices have not answered yet.
     pub(crate) fn open(&self) -> u64 {
         self.pending + self.delivered
     }

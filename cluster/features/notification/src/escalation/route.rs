@@ -177,7 +177,8 @@ impl Escalation {
         Some(Wait { since: wait.since.or(Some(now)).filter(|_| !is_accepted), has_fallen_back: true, ..wait })
     }
 
-    /// Keeps routing the first steps of an alarm that ended before anybody was notified.
+    /// Keeps routing the undelivered steps that have no delay after their alarm has ended, so that somebody still
+    /// learns of the alarm.
     pub(super) fn follow_unheard(&mut self, facts: &Facts<'_>, output: &mut Output) {
         let mut pass = Pass::new(facts, output);
         for at in 0..self.ladders.len() {

@@ -22,7 +22,7 @@ use rquickjs::{ArrayBuffer, Context, Ctx, Error, Runtime, Value, qjs};
 
 use crate::limits::{MEMORY_BYTES_MAX, STACK_BYTES_MAX};
 
-/// The optional built-ins.
+/// The optional JavaScript built-ins that are enabled in the context.
 type BuiltIns = (Date, Eval, Json, MapSet, Promise, Proxy, RegExp, TypedArrays);
 
 /// The header that precedes each allocated block.

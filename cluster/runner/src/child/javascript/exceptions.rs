@@ -32,7 +32,7 @@ pub(super) fn caught(ctx: &Ctx<'_>, error: Error, map: &SourceMap) -> Fault {
     let thrown = ctx.catch();
     let stack = thrown.as_object().and_then(|error| ignoring_exception(ctx, error.get::<_, String>("stack")));
     let positions: Vec<_> = positions_in(stack.as_deref().unwrap_or_default()).collect();
-    // Prefer the calling code's line, which is more useful than a line in a library.
+    // Prefer a line in the user's own code, which is more useful than a line in `node_modules`.
     let original =
         positions.iter().filter_map(|at| map.find(*at)).min_by_key(|(file, _)| file.contains("node_modules/"));
     let fault = Fault::new(FailureKind::Exception, describe(&thrown));

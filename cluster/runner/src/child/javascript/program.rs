@@ -45,7 +45,7 @@ struct Host {
 }
 
 impl Program {
-    /// Compiles code as a script or, failing that, as a module, whose top level it runs.
+    /// Compiles code as a script. If that fails, compiles it as an ES module and runs the module's top level.
     pub(in crate::child) fn load(source: &[u8], log: Log) -> Result<Self, Fault> {
         let unavailable = |error| Fault::new(FailureKind::Unavailable, format!("cannot start QuickJS: {error}"));
         let mut host = Host::new(source, log).map_err(unavailable)?;

@@ -55,7 +55,7 @@ impl SourceMap {
     pub(super) fn find(&self, (line, column): (u32, u32)) -> Option<(&str, u32)> {
         let position = (line.checked_sub(1)?, column.saturating_sub(1));
         let after = self.segments.partition_point(|(at, ..)| *at <= position);
-        // A line's first segment may begin after its indentation.
+        // Also try the next segment, since the position may lie in the indentation before the line's first segment.
         let near = &self.segments[after.saturating_sub(1)..];
         let (_, file, line) = near.iter().take(2).find(|(at, ..)| at.0 == position.0)?;
         Some((self.files.get(*file as usize)?, line.checked_add(1)?))

@@ -51,8 +51,9 @@ impl BackupAssembler {
         Self { merger, writer, filter, to_client, unsent: head, unsent_bytes_max: 0, end: None }
     }
 
-    /// Records that every cell has fixed the point in time that the backup captures. The remaining output is buffered,
-    /// so that a slow client does not force the cells to retain their point-in-time views.
+    /// Records that every cell has fixed the point in time that the backup captures. From now on, up to
+    /// `BACKUP_END_BYTES_MAX` of output is buffered, so that a slow client does not force the cells to retain their
+    /// point-in-time views.
     pub(super) fn points_fixed(&mut self) {
         self.merger.points_fixed();
         self.unsent_bytes_max = BACKUP_END_BYTES_MAX as usize;
@@ -112,7 +113,7 @@ impl BackupAssembler {
                 tracing::error!(%why, "backup failed");
             }
         }
-        // A failure means that the client has disconnected.
+        // The send fails only if the client has disconnected.
         self.to_client.blocking_send(self.unsent.into()).is_ok() && is_complete
     }
 

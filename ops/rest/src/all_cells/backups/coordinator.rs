@@ -39,7 +39,8 @@ pub(crate) async fn back_up_all_cells(
 
     let sites_held = registry.hold_sites().await?;
     let placement = sites_held.placement();
-    // This single-cell backup is never read. It is held only as a lock, which prevents a second backup from starting.
+    // This backup of the first cell is never read. It is held only as a lock, which prevents a second backup from
+    // starting.
     let exclusive = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
     let (exclusive, estimate) = estimated(rest, exclusive).await?;
 

@@ -1,4 +1,4 @@
-//! Tokens and the audit log.
+//! Routes for admin tokens and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod tokens;

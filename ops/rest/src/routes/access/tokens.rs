@@ -122,7 +122,7 @@ fn token_body(token: TokenView) -> api::Token {
     }
 }
 
-/// Describes a person's session as a token.
+/// Converts a person's session to the API's representation of a token.
 pub(crate) fn session_body(session: &Session) -> api::Token {
     let own = api::Token {
         name: session.name.to_string(),
@@ -234,8 +234,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     if let Some(site) = site.as_ref().filter(|_| scope == TokenScope::Edit) {
         let registry = rest.cluster.registry()?;
-        // Requiring the feature blocks downgrades to an earlier release, so do not require it if the site does not
-        // exist: such a request is refused below.
+        // Requiring the feature blocks downgrades to an earlier release, so skip it if the site does not exist: such a
+        // request is refused below.
         if registry.cell_of_site(site)?.is_some() {
             registry.require_feature(ClusterFeature::STORE_EDITS).await?;
         }

@@ -88,7 +88,7 @@ struct AlarmDescription<'a> {
     may_respond: bool,
     /// The people who have been notified of the alarm by e-mail.
     told: Vec<AlarmContact<'a>>,
-    /// The recipient of the next escalation step.
+    /// The recipient of the next escalation step, if there is one.
     next: Option<AlarmContact<'a>>,
 }
 

@@ -231,7 +231,7 @@ async fn read_note(request: &HttpRequest, payload: Payload) -> Result<String, Ht
     note_in(&members(body, &["note"], "an action on an alarm")?)
 }
 
-/// Reads the member `note`, which may be absent.
+/// Reads the member `note`. Returns an empty string if it is absent or null.
 pub(super) fn note_in(given: &Members) -> Result<String, HttpProblem> {
     let note = given.get("note").filter(|note| **note != Value::Null).map_or(Some(""), Value::as_str).map(str::trim);
     let note = note.filter(|note| note.chars().count() <= NOTE_CHARS_MAX && !note.contains(char::is_control));

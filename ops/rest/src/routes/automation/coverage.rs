@@ -72,9 +72,9 @@ async fn enable_coverage(
     json(StatusCode::OK, &coverage_body(level))
 }
 
-/// Selects the coverage pairs (a twin with a rule, series or limit) to list. A binding limit's pair is listed only if
-/// it has a lapse, and no pair already listed has the same lapse cause for the same value. All other pairs are always
-/// listed.
+/// Selects the coverage pairs (a twin with a rule, series or binding limit) to list. Pairs of rules and series are
+/// always listed. A binding limit's pair is listed only if it has a lapse, and no earlier listed pair has the same
+/// lapse cause for the same value.
 fn listed(pairs: Vec<CoveragePair>) -> Vec<CoveragePair> {
     let mut listed: Vec<CoveragePair> = Vec::new();
     for pair in pairs {

@@ -16,10 +16,10 @@ pub(super) struct RuleInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false, example = "tags.kind = 'fridge'")]
     r#where: Option<String>,
-    /// The condition that starts the rule.
+    /// The condition that activates the rule.
     #[schema(nullable = false, example = "properties.reported.temperature > 8")]
     when: Option<String>,
-    /// How long `when` must hold.
+    /// How long `when` must hold before the rule becomes active.
     #[schema(
         nullable = false,
         example = "PT5M",
@@ -27,11 +27,11 @@ pub(super) struct RuleInput {
         pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     r#for: Option<String>,
-    /// The condition that ends the rule. By default, the rule ends once its `when` condition has been false for the
-    /// `for` duration.
+    /// The condition that deactivates the rule. By default, the rule becomes inactive once its `when` condition has
+    /// been false for the `for` duration.
     #[schema(nullable = false)]
     until: Option<String>,
-    /// Instead of `when`: starts the rule when the device has sent nothing for this long.
+    /// Instead of `when`: activates the rule when the device has sent nothing for this long.
     #[schema(
         nullable = false,
         max_length = 32,
@@ -41,10 +41,11 @@ pub(super) struct RuleInput {
     /// Translations of the alarm's `title`, `instruction` and `actions`, by language (`en`, `de`, `es` or `zh`).
     #[schema(nullable = false, value_type = Option<Object>)]
     translations: Option<()>,
-    /// Merge patch of `desired`, applied when the rule starts.
+    /// Merge patch of `desired`, applied when the rule becomes active.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
-    /// Values to set for the same properties when the rule ends. If omitted, the properties keep their values.
+    /// Values to set for the properties in `desired` when the rule becomes inactive. If omitted, the properties keep
+    /// their values.
     #[schema(nullable = false, value_type = Option<Object>)]
     otherwise: Option<()>,
     #[schema(nullable = false, inline)]
@@ -57,7 +58,7 @@ pub(super) struct RuleInput {
     /// while the store is offline.
     #[schema(nullable = false, pattern = "^(cluster|store)$")]
     run: Option<String>,
-    /// The periods in which the rule may start, in the site's local time: a single period or an array.
+    /// The periods in which the rule may become active, in the site's local time: a single period or an array.
     #[schema(nullable = false, value_type = Option<serde_json::Value>, example = json!({"days": ["mon", "tue"], "from": "04:00", "to": "02:30"}))]
     during: Option<()>,
 }
@@ -143,7 +144,8 @@ pub(super) struct ConfigInput {
     /// The definitions, which are tested in order. Each test assumes that the valid definitions before it are stored.
     #[schema(nullable = false, inline, max_items = 512)]
     definitions: Option<Vec<ConfigDefinition>>,
-    /// The sites, each with `site`, and optionally `title`, `tags`, `timeZone`, and a box's `serial` and `gateway`.
+    /// The sites, each with `site`, and optionally `title`, `tags`, `timeZone`, `calendar`, and a box's `serial` and
+    /// `gateway`.
     #[schema(nullable = false, value_type = Option<Vec<Object>>)]
     sites: Option<()>,
     /// Tests policies as if the roles and sinks that are not in the request were deleted.
@@ -153,9 +155,9 @@ pub(super) struct ConfigInput {
     effects: Option<ConfigEffects>,
 }
 
-/// Also audits the twins' coverage under the tested definitions, if all of them are valid. With `prune`, the audit
-/// assumes that all definitions that are not in the request are deleted. A behaviour may be given as the `after` value
-/// from an earlier test of that behaviour.
+/// Requests an audit of the twins' coverage under the tested definitions, which runs only if all of them are valid.
+/// With `prune`, the audit assumes that all definitions that are not in the request are deleted. A behaviour's
+/// definition may be given as the `after` value that an earlier test of that behaviour returned.
 #[derive(ToSchema)]
 #[schema(rename_all = "camelCase")]
 struct ConfigEffects {

@@ -1,4 +1,5 @@
-//! `/api/v1/sites/{id}/edit-policy` and `/edits`.
+//! `/api/v1/sites/{id}/edit-policy` and `/edits`: reads and sets a site's edit policy, and lists the edits made on its
+//! boxes.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -1,4 +1,4 @@
-//! Rules, filters, series, sinks, behaviours, alarms, mutes, reminders and reports.
+//! Routes for rules, filters, series, sinks, behaviours, alarms, mutes, reminders and reports.
 
 mod alarm_page;
 mod alarm_test;

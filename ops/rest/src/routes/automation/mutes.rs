@@ -79,7 +79,8 @@ async fn owner(request: &HttpRequest, rest: &RestState) -> Result<(SiteId, Optio
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (site, _) = owner(&request, &rest).await?;
     let mut mutes = rest.cluster.automation().notification(&site)?.mutes(&site, rest.clock.wall()).await?;
-    // Filter again by the current time: `mutes` may have ended the mute of a deleted twin while reading it.
+    // Filter again with a fresh timestamp: the call above may have set the end of a deleted twin's mute to the time of
+    // the call.
     mutes.retain(|mute| mute.until > rest.clock.wall());
     json(StatusCode::OK, &api::Mutes { items: mutes.into_iter().map(|mute| mute_body(mute, rfc3339)).collect() })
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use utoipa::ToSchema;
 
-/// Gives people a scope in some sites.
+/// A role: grants its members a permission scope in a set of sites.
 #[derive(ToSchema)]
 pub(super) struct RoleInput {
     #[schema(pattern = "^(read|steer|operate)$")]
@@ -14,8 +14,8 @@ pub(super) struct RoleInput {
     /// The sites to which the role applies: `all`, or a condition on sites. Optional if every member is a pattern.
     #[schema(nullable = false, example = "site.tags.region = 'north'")]
     sites: Option<String>,
-    /// The members' e-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives each matching address the
-    /// corresponding sites.
+    /// The members' e-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives a person access to the sites
+    /// for which the pattern matches the person's address.
     #[schema(nullable = false)]
     members: Option<Vec<String>>,
     /// For each claim of the identity provider, the values or patterns that make a person a member.

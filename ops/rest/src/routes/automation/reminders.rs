@@ -1,4 +1,4 @@
-//! `/api/v1/twins/{id}/reminders`.
+//! `/api/v1/twins/{id}/reminders`: lists, reads, sets and deletes a twin's reminders.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

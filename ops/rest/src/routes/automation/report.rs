@@ -55,7 +55,7 @@ routes! {
 /// The series that have a report.
 #[derive(Serialize, ToSchema)]
 struct ReportNames {
-    /// The names, in order.
+    /// The names of the series, sorted.
     items: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `/api/v1/twins/{id}/series`.
+//! `/api/v1/twins/{id}/series`: reads a twin's time series.
 
 use actix_web::http::StatusCode;
 use actix_web::web::Data;

@@ -44,9 +44,9 @@ struct Vocabulary<'a> {
     templates: Vec<TemplateTexts<'a>>,
     /// The display texts of each rule's alarm, by rule name.
     alarms: BTreeMap<String, AlarmTexts>,
-    /// The recorded property of each series that has a report, by series name.
+    /// For each series that has a report: the property that it records, keyed by series name.
     series: BTreeMap<String, String>,
-    /// The sites, by id.
+    /// Each site's time zone, locale and temperature unit, keyed by site id.
     sites: BTreeMap<String, SiteConventions<'a>>,
 }
 
@@ -57,7 +57,7 @@ struct TemplateTexts<'a> {
     title: Option<String>,
     /// The template's pattern for twin ids.
     id: Option<&'a str>,
-    /// The template's `where`.
+    /// The template's `where` condition.
     condition: Option<&'a str>,
     /// A query condition that selects every twin whose id matches the pattern, and possibly other twins.
     candidates: Option<String>,

@@ -115,7 +115,8 @@ fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStat
     }
 }
 
-/// Returns a warning for each series that would lose readings if the definitions changed from `before` to `after`.
+/// Returns a warning for each long-term series that would lose readings if the definitions changed from `before` to
+/// `after`.
 pub(super) fn lost_readings(before: &Definitions, after: &Definitions) -> Vec<String> {
     let losses = before.kept_series().filter_map(|(name, number, layout)| {
         let lost = match after.block_layouts().find(|(own, _)| *own == number) {

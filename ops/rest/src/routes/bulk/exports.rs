@@ -258,7 +258,7 @@ fn storage_failure_problem(failure: &watch::Receiver<Option<StorageFailure>>) ->
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// Builds the non-retryable error for a single twin that cannot be read.
+/// Builds the non-retryable error for a stored twin that cannot be read.
 fn unreadable(refusal: &Refusal) -> HttpProblem {
     match refusal {
         Refusal::Unavailable { message, .. } => HttpProblem::internal(message.clone()),

@@ -1,4 +1,4 @@
-//! Handlers of `/api/v1/changes`.
+//! `/api/v1/changes`: lists, starts and reads bulk changes, and pauses, resumes, approves, cancels and reverts them.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

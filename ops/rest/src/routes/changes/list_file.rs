@@ -80,9 +80,9 @@ const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMar
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
 #[expect(dead_code, reason = "documents parameters that are read by hand")]
 struct ListParameters {
-    /// `HEADER=SETTING`, repeated for each setting: `id`, `site`, `ignore`, `text`, `number`, `decimal-point`,
-    /// `decimal-comma`, `boolean`, `day-first`, `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all
-    /// value columns without a setting.
+    /// `HEADER=SETTING`: how to read the column with this header. Repeat the parameter for each setting. A setting is
+    /// `id`, `site`, `ignore`, `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first`,
+    /// `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
     column: Option<Vec<String>>,
     /// The sheet to read from an xlsx file.
     sheet: Option<String>,

@@ -29,7 +29,8 @@ pub(crate) struct PlanBody {
     /// A query condition (see docs/queries.md). The change applies to the twins that match it when the change starts.
     #[schema(min_length = 1, max_length = 8000, example = "tags.sku = '4711'")]
     r#where: Option<String>,
-    /// Instead of `where`: the twins are uploaded with `PUT /api/v1/changes/{id}/twins`, each with its own values.
+    /// Instead of `where`: `true` means that the twins are uploaded with `PUT /api/v1/changes/{id}/twins`, each with
+    /// its own values.
     list: Option<bool>,
     /// Merge patch of `desired`.
     desired: Option<SectionInput>,

@@ -1,4 +1,4 @@
-//! `/api/v1/changes:preview`.
+//! `/api/v1/changes:preview`: the dry run of a bulk change.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -44,7 +44,7 @@ pub(crate) struct PreviewBody<'a> {
     sites: u64,
     /// The size of each wave.
     waves: Vec<api::ChangeWaveSize>,
-    /// Number of twins that already have the values.
+    /// Number of selected twins that already have the values that the change would set.
     unchanged: u64,
     /// Number of twins for which a filter or a document rule would refuse the patch.
     refused: u64,

@@ -104,7 +104,7 @@ pub(super) fn brief_body(mut change: ChangeView, counts: Option<&ChangeTwinCount
     api::Change { counts, ..change_body(change) }
 }
 
-/// Adds the counts to the body.
+/// Adds the counts, the late devices and the timeline to a change's body.
 pub(super) fn with_counts(
     body: api::Change,
     counts: &ChangeCounts,

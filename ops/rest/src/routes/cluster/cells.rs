@@ -1,4 +1,4 @@
-//! `/api/v1/cells`.
+//! `/api/v1/cells`: lists, adds, removes, recovers and balances cells.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -149,7 +149,7 @@ pub(crate) struct AddBody {
     /// The cell's name, made of letters, digits, dots, dashes and underscores.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
     name: String,
-    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to a node that leads no other cell.
+    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to the node that leads the fewest cells.
     near: Option<String>,
     /// Restricts the cell's replicas to nodes in this zone, such as `eu/de`.
     #[schema(max_length = 128, pattern = "^[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*$")]

@@ -1,4 +1,4 @@
-//! Nodes, cells, certificates and backups.
+//! Routes for nodes, cells, certificates and backups.
 
 pub(crate) mod backup;
 pub(crate) mod cells;

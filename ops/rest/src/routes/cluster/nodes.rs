@@ -1,4 +1,4 @@
-//! `/api/v1/nodes`.
+//! `/api/v1/nodes`: lists the nodes, and manages their membership and leadership.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
@@ -230,8 +230,8 @@ async fn erase(rest: &RestState, name: &str, may_leave_two: bool) -> Result<Resu
 #[schema(as = NodeLeave, rename_all = "camelCase")]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct LeaveBody {
-    /// Allows the node to leave even if only two nodes remain. Only one of the two then votes, and writes stop if that
-    /// node fails.
+    /// Allows the node to leave even if only two nodes would remain. Only one of the two then votes, and writes stop if
+    /// the voting node fails.
     leave_two: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! `/api/v1/nodes:roundTrips`.
+//! `/api/v1/nodes:roundTrips`: lists the round-trip times between nodes.
 
 use actix_web::http::StatusCode;
 use actix_web::web::Data;

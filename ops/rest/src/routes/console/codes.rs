@@ -1,9 +1,9 @@
 //! One-time codes that sign a browser in. `twinctl console` prints a link with a code, and the console exchanges the
 //! code for a console token.
 //!
-//! Any admin token may request a code. The code is valid once, for one minute, and yields a token with the same scope.
-//! The active node keeps the codes' hashes only in memory, so a standby forwards the requests that issue and exchange a
-//! code, and a failover invalidates all codes.
+//! Any admin token whose scope includes `read` may request a code. The code is valid once, for one minute, and yields a
+//! token with the same scope. The active node keeps the codes' hashes only in memory, so a standby forwards the
+//! requests that issue and exchange a code, and a failover invalidates all codes.
 
 use std::collections::HashMap;
 use std::sync::Arc;

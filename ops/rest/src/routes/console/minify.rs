@@ -1,6 +1,7 @@
 //! Removes comments and white space from the console's script and style sheet. Names and structure stay as they are.
 
-/// Minifies JavaScript. Recognises a regular expression literal only after an operator, an opening bracket or `return`.
+/// Minifies JavaScript. Recognises a regular expression literal only after `return`, a line break, or one of the
+/// characters `(,=:[!&|?{;>`.
 pub(super) fn script(source: &str) -> String {
     let mut kept = String::with_capacity(source.len());
     // For each open brace, whether it begins an expression in a template literal.

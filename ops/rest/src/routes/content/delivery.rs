@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/content` and `/content-rate`.
+//! `/api/v1/sites/{id}/content` and `/content-rate`: lists a site's content downloads, and limits their bandwidth.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

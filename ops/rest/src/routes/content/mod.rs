@@ -24,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
     [download::routes(), upload::routes(), rows::routes(), delivery::routes()].concat()
 }
 
-/// Returns the handle of the content feature. Refuses a token that is limited to a site.
+/// Returns the handle of the content feature. Refuses a caller who is limited to sites.
 pub(crate) fn contents(rest: &RestState) -> Result<Contents, HttpProblem> {
     Ok(rest.cluster.cell()?.feature())
 }

@@ -109,13 +109,13 @@ pub(crate) struct ContentList {
     contents: Vec<ContentBody>,
     /// The cursor of the next page; null on the last page.
     next: Option<String>,
-    /// The size of all contents, including those about to be garbage-collected.
+    /// The total size of all contents in bytes, including those about to be garbage-collected.
     used_bytes: u64,
-    /// The quota for all contents.
+    /// The limit on the total size of all contents, in bytes.
     quota_bytes: u64,
 }
 
-/// A content and its copies.
+/// A content, and the state of its copy on each node.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ContentStatus {
     /// The content.

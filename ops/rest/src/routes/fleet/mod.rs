@@ -1,4 +1,4 @@
-//! The enrolment of boxes, and tunnels to them.
+//! Routes for the enrolment of boxes, and for tunnels to them.
 
 pub(crate) mod enrolment;
 pub(crate) mod tunnels;

@@ -1,5 +1,5 @@
-//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box (store computer) to the targets that its
-//! local settings list.
+//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box (store computer) to the targets listed in
+//! its `--tunnels` setting.
 //!
 //! Each request becomes one method call on the box's twin, so any node can serve it. The box owns the connections and
 //! enforces their limits.

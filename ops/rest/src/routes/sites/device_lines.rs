@@ -14,10 +14,10 @@ use crate::request::body::malformed;
 use crate::request::problem::HttpProblem;
 use crate::routes::bulk::batch::{BodyLine, LineSplitter, is_blank};
 
-/// Merges all lines into one update.
+/// Reads the body, and merges all its lines into one update.
 ///
 /// If `refusal` is given, or after an invalid line, the rest of the body is read and discarded before the error is
-/// returned. Otherwise a client that is still sending would never see the response.
+/// returned. Without that, a client that is still sending would never see the response.
 pub(crate) async fn read(payload: Payload, refusal: Option<HttpProblem>) -> Result<DeviceListChange, HttpProblem> {
     let mut change = refusal.map_or_else(|| Ok(DeviceListChange::default()), Err);
     let mut payload = payload.into_inner();

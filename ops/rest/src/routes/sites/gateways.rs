@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/gateways`: creates, rotates and revokes gateways' credentials, and sets their titles.
+//! `/api/v1/sites/{id}/gateways`: adds and removes gateways, rotates their credentials, and sets their titles.
 
 use std::time::Duration;
 

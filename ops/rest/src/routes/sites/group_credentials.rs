@@ -102,17 +102,18 @@ pub(crate) struct PutBody {
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct GroupDeviceCounts {
-    /// Number of devices with an imported key or thumbprint that follows a group credential, and so can be revoked with
-    /// it.
+    /// Number of devices whose imported key or thumbprint follows a group credential, which means that it is revoked
+    /// with that group credential.
     imported: u64,
     /// Number of twins without credentials.
     without_credentials: u64,
-    /// Number of devices with a credential that follows no group. A device with two credentials may also count as
-    /// `imported`.
+    /// Number of devices with a credential that does not follow any group credential. A device with two credentials may
+    /// also count as `imported`.
     own: u64,
     /// False if the counts are lower bounds, because a cell did not answer or counting took too long.
     complete: bool,
-    /// False until all nodes support the feature `group-members`. Until then, no imported credential follows a group.
+    /// False until all nodes support the feature `group-members`. Until then, no imported credential follows a group
+    /// credential.
     imports_follow: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}`.
+//! `/api/v1/sites/{id}`: reads, creates, updates and deletes a site.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -136,7 +136,7 @@ pub(crate) struct TwinCountsBody {
     /// When the oldest unapplied value of a late twin was set; null if no twin is late.
     #[schema(format = DateTime)]
     late_since: Option<String>,
-    /// The twin with the oldest unapplied value.
+    /// The late twin with the oldest unapplied value; null if no twin is late.
     late_device_id: Option<String>,
     /// Twins whose device rejected a desired value.
     rejected: u64,

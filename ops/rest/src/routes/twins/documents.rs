@@ -283,7 +283,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     put_with(request, body, &rest).await
 }
 
-/// Handles a PUT of a twin whose body is already read.
+/// Handles a PUT of a twin, given the already parsed request body.
 pub(crate) async fn put_with(
     request: HttpRequest,
     body: JsonBody,
@@ -320,7 +320,7 @@ async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
     patch_with(request, body, &rest).await
 }
 
-/// Handles a PATCH of a twin whose body is already read.
+/// Handles a PATCH of a twin, given the already parsed request body.
 pub(crate) async fn patch_with(
     request: HttpRequest,
     body: JsonBody,

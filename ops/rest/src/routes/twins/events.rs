@@ -84,9 +84,9 @@ routes! {
     }
 }
 
-/// The prefix of the internal event with which a cell announces that a site has moved into it. The event is for the
-/// node that merges the cells' streams. The prefix is followed by the old cell's number and the id of that cell's last
-/// event.
+/// The prefix of the internal event with which a cell announces that a site has moved into it. Only the node that
+/// merges the cells' streams consumes this event. After the prefix come the number of the site's previous cell and the
+/// id of that cell's last event.
 pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
 
 /// A server-sent event of an event stream.
@@ -177,7 +177,7 @@ struct What<'a> {
     /// In `attached` events: a number that increases each time the device attaches to a gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
-    /// In events of kind `event` or `alarm`: the name given by the device.
+    /// In events of kind `event` or `alarm`: the name of the event or alarm.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
     /// In events of kind `event` or `alarm`: the payload.

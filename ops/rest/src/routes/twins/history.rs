@@ -1,4 +1,5 @@
-//! `/api/v1/twins/{id}/history`, and the author that the history records for a request's changes.
+//! `/api/v1/twins/{id}/history`: lists a twin's latest changes. Also provides the author that the history records for a
+//! request's changes.
 
 use std::sync::Arc;
 

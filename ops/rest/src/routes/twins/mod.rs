@@ -1,4 +1,4 @@
-//! Routes for single twins (sections, alarms, history, methods and events), and for queries and transactions.
+//! Routes for twins: documents, sections, alarms, history, methods, events, device swaps, queries and transactions.
 
 pub(crate) mod alarms;
 pub(crate) mod delta;

@@ -174,7 +174,7 @@ async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
     Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
 }
 
-/// The problem for a query that is invalid or unsupported.
+/// Builds the 400 response for a query that is invalid or unsupported.
 pub(crate) fn bad_query_problem(error: &QueryParseError) -> HttpProblem {
     let problem = HttpProblem::bad_request("bad-question", error.to_string());
     match error.limit {
@@ -261,7 +261,7 @@ async fn unless_client_leaves<A>(
     answered.map_err(unanswered)
 }
 
-/// Converts a query error to a problem.
+/// Converts a query error to an HTTP problem response.
 pub(crate) fn unanswered(error: QueryError) -> HttpProblem {
     match error {
         // Only the cursor can be invalid, because the rest of the request was validated earlier.

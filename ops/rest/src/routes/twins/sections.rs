@@ -1,4 +1,5 @@
-//! `/api/v1/twins/{id}/{tags|desired|reported}[/json/pointer]`.
+//! `/api/v1/twins/{id}/{tags|desired|reported}[/json/pointer]`: access to one section of a twin, or to one property in
+//! it.
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};

@@ -38,7 +38,7 @@ impl WriteOptions {
         Ok(Self { wait: WaitRequest::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
     }
 
-    /// Rewrites the command for the option `again`, if that is set.
+    /// If `again` is set, rewrites the command so that unchanged desired values count as changes.
     async fn change(&self, rest: &RestState, twin: &TwinId, change: TwinCommand) -> Result<TwinCommand, HttpProblem> {
         let again = |SectionChange { at, kind }| SectionChange { at, kind: kind.again() };
         Ok(match change {

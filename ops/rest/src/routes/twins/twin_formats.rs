@@ -1,5 +1,5 @@
-//! Accepts other twin formats in a PUT or PATCH of a twin, a batch update and an import: this service's `GET` response,
-//! Azure IoT Hub twins, and AWS IoT shadows.
+//! Accepts other twin formats wherever twins are written (PUT, PATCH, batch update and import). The formats are this
+//! service's `GET` response, Azure IoT Hub twins, and AWS IoT shadows.
 //!
 //! Members other than the id, the site, `tags` and `desired` are ignored, and their names are returned to the caller.
 //! The ignored members include `reported`, which only the device may write. Only an import uses a device's credentials.

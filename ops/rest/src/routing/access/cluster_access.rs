@@ -221,7 +221,8 @@ impl ClusterAccess {
         self.queries().export_on(ExportQuery { site: self.limit(query.site)?, ..query }).await
     }
 
-    /// Whether a condition may hold for an event's twin; always false outside the caller's sites. Does blocking I/O.
+    /// Returns true if the twin matches `condition`, or if a match cannot be ruled out. Always false if `site` is not
+    /// one of the caller's sites. Does blocking I/O.
     pub(crate) fn may_concern(&self, condition: &ParsedQuery, twin: &TwinId, site: &SiteId) -> bool {
         self.check(site).is_ok() && self.queries().may_concern(condition, twin, site)
     }
@@ -306,7 +307,8 @@ impl ClusterAccess {
         self.cell.registry().cell_ids()
     }
 
-    /// Returns the cells that currently hold the caller's sites.
+    /// Returns the cells that currently hold the caller's group of sites, or all cells if the caller is not limited to
+    /// a group.
     pub(crate) fn own_cells(&self) -> Result<Vec<CellId>, Refusal> {
         self.cell.feature_context().cells_of(self.group())
     }

@@ -252,7 +252,7 @@ impl EventObserver {
                 return Some(chunk);
             }
             if is_drained {
-                // Pause, so that the committer does not wake this thread for every event that is filtered out.
+                // Pause briefly, so that this task is not woken for every committed event that the filter drops.
                 sleep_until(Instant::now() + EVENTS_FILTERED_PAUSE).await;
             }
         }

@@ -1,4 +1,4 @@
-//! The caller's own token or session.
+//! Operations on the caller's own token or session, and access to the `People` feature.
 
 use twin_cluster::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenScope, TokenView};
 use twin_core::history::Author;
@@ -10,7 +10,7 @@ use crate::request::problem::HttpProblem;
 use crate::routing::caller::{Caller, Credential};
 
 impl ClusterAccess {
-    /// The feature that manages people and their roles. Refused for a limited caller.
+    /// Returns the feature that manages people and their roles. Refused for a site-limited caller.
     pub(crate) fn people(&self) -> Result<People, HttpProblem> {
         Ok(People::of(&self.cell()?.feature_context()))
     }

@@ -79,7 +79,7 @@ fn render_summary(at: WallTime, counts: Option<&CellCounts>, sites: &[SiteSummar
 }
 
 /// Responds with the summary of the site `only`, or of all sites that the caller may access. If `sought` is given,
-/// includes only sites that have a gateway whose title contains that text.
+/// includes only sites that have a gateway whose title contains that text, up to `SITES_FOUND_MAX` sites.
 pub(crate) async fn summarize(
     rest: &Data<RestState>,
     only: Option<SiteId>,

@@ -62,7 +62,7 @@ pub(crate) struct CellAnswer {
 }
 
 impl CellAnswer {
-    /// Reads the whole body, up to the size limit.
+    /// Reads the whole body. Fails if it exceeds `CELL_ANSWER_BYTES_MAX`.
     pub(crate) async fn bytes(mut self) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         while let Some(chunk) = self.body.next().await {
@@ -124,7 +124,8 @@ const PASSED_ON: [&str; 12] = [
 /// lost. A query is not retried once the cell may have received it.
 ///
 /// # Errors
-/// 503 `unavailable`, with the name of the cell; or the cell's own refusal.
+/// 503 `unavailable`, with the name of the cell; 503 `query-interrupted` if a query's response was lost; or the cell's
+/// own refusal.
 pub(crate) async fn ask_cell(
     rest: &RestState,
     request: &HttpRequest,

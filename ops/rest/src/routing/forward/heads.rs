@@ -22,8 +22,8 @@ pub(crate) const PART_HEADER: &str = "twinmesh-part";
 /// The header that accompanies [`PART_HEADER`] to restrict a query to one site.
 pub(crate) const PART_SITE_HEADER: &str = "twinmesh-part-site";
 
-/// Hop-by-hop headers, which are not forwarded. They include `expect`, because this node has already answered it by the
-/// time it reads the body's first byte.
+/// Headers that are not forwarded: the hop-by-hop headers, `content-length`, and the internal cell and part headers.
+/// `expect` is included because this node has already answered it by the time it reads the body's first byte.
 const HOP_BY_HOP: [&str; 11] = [
     CELL_HEADER,
     PART_HEADER,

@@ -21,9 +21,9 @@ pub(crate) fn another_leads(cluster: &CellHandle) -> bool {
     cluster.with_role(|role| other(role).is_some())
 }
 
-/// Resolves once another node is known to lead.
+/// Resolves once another node is known to be the leader.
 pub(crate) async fn until_another_leads(cluster: &CellHandle) {
-    // The wait cannot fail, since the sender lives as long as the cluster's handle.
+    // `wait_for` cannot fail, since the role channel's sender lives as long as the cluster handle.
     let _ = cluster.roles().wait_for(|role| other(role).is_some()).await;
 }
 

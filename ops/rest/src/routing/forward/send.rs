@@ -29,7 +29,7 @@ use crate::route::{API, Route, RouteTrait, Scope};
 
 /// Why there is no response from the active node.
 enum ForwardFailure {
-    /// The node received nothing of the request.
+    /// No part of the request reached the node.
     Unreached(String),
     /// The node may have received the request.
     Lost(String),
@@ -224,7 +224,8 @@ pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequ
     Some(problem.response())
 }
 
-/// The 503 for a missing active node. `detail` must name no node, since the client's token may not have been checked.
+/// Builds the 503 response for when no active node can be reached. `detail` must not name a node, since the client's
+/// token may not have been checked.
 fn no_active_node(detail: &str) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
 }

@@ -200,7 +200,7 @@ fn parse(what: &str, argument: &str) -> Result<Value, CommandError> {
     serde_json::from_str(&body::read(argument)?).map_err(|error| CommandError::Usage(format!("{what}: {error}")))
 }
 
-/// Reads a script or a module into a request's body.
+/// Reads a JavaScript file or a WebAssembly module, and returns a JSON request body that contains the code.
 pub(in crate::commands) fn code(file: &Path) -> Result<Value, CommandError> {
     let script = file.file_name().unwrap_or_default().to_string_lossy();
     Ok(match code_file::read(file)? {

@@ -1,5 +1,5 @@
-//! `twinctl rule`, `filter`, `series`, `sink`, `behaviour`, `alarm`, `reminder`, and the commands for people and their
-//! notification.
+//! `twinctl rule`, `filter`, `series`, `sink`, `template`, `behaviour`, `alarm` and `reminder`, and the commands for
+//! people and notifications.
 
 mod alarm;
 mod alarm_test;
@@ -48,7 +48,7 @@ fn list<T: DeserializeOwned>(
     list_partially(client, output, path, PartialList::new(false), heading, add)
 }
 
-/// Like [`list`], but the result may omit the items of unavailable cells.
+/// Like [`list`], but omits the items of unavailable cells if `partial` allows that.
 fn list_partially<T: DeserializeOwned>(
     client: &Client,
     output: ResultPrinter,

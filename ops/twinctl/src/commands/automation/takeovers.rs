@@ -38,8 +38,9 @@ fn takeovers(client: &Client, name: &str, selector: &str) -> Result<Vec<String>,
     Ok(lines)
 }
 
-/// Counts the twins that match the condition `both` but not `earlier`, and lists a few ids. Subtracts two counts
-/// instead of using `NOT`, which would also exclude twins that lack a tag used in the condition.
+/// Describes the twins that match the condition `both` but not `earlier`: their count and a few ids, or `None` if there
+/// are none. Subtracts two counts instead of using `NOT`, which would also exclude twins that lack a tag used in the
+/// condition.
 fn describe_loss(client: &Client, both: &str, earlier: &str) -> Result<Option<String>, CommandError> {
     let spared = format!("{both} AND ({earlier})");
     let spared_count = count_twins(client, &spared)?;

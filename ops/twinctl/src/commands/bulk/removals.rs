@@ -62,7 +62,8 @@ pub(super) fn confirm(client: &Client, output: ResultPrinter, file: &Path) -> Re
 }
 
 impl ImportRemovals {
-    /// Compares each line with the current state of its twin.
+    /// Computes the removals by comparing each item of the file with the current state of its twin. The inner error is
+    /// a failure to start reading the file.
     fn of(client: &Client, file: &Path) -> Result<io::Result<Self>, CommandError> {
         let file = match InputReader::open_text(file) {
             Ok(file) => file,

@@ -26,7 +26,7 @@ impl ApplyRunId {
         format!("twinctl-{}", self.from(place))
     }
 
-    /// The id with which to resume the run at this position.
+    /// Returns the run id with which to resume at position `place` of the current input.
     pub(super) fn from(self, place: u64) -> Self {
         Self { first: self.first.saturating_add(place.saturating_sub(1)), ..self }
     }

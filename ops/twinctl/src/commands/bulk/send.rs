@@ -64,7 +64,7 @@ struct BulkItemOutcome {
     /// Members that the node ignored.
     #[serde(default)]
     ignored: Vec<String>,
-    /// Why the device cannot sign in.
+    /// The reason why the imported device cannot authenticate; `None` if the node reported no such problem.
     #[serde(default)]
     locked_out: Option<String>,
     /// Whether a group credential covers the device.

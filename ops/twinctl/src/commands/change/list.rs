@@ -1,4 +1,4 @@
-//! `twinctl change start --from FILE`: sends a price list to the node, which reads it.
+//! `twinctl change start --from FILE`: uploads a price list to the node, which parses it.
 
 use std::fs::File;
 use std::io::Read;

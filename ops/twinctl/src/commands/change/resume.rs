@@ -10,7 +10,7 @@ use crate::failure::CommandError;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 
-/// The ways to end a pause.
+/// The two commands that let a paused change continue.
 #[derive(Clone, Copy)]
 pub(super) enum Release {
     Resume,

@@ -73,7 +73,7 @@ impl StartChangeRequest<'_> {
     }
 }
 
-/// Begins a change.
+/// Carries out `twinctl change start`.
 pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArgs) -> Result<(), CommandError> {
     let patch = |given: &Option<String>| given.as_deref().map(json_text).transpose();
     let mut waves = start.waves.iter().map(|wave| read_wave(wave)).collect::<Result<Vec<_>, _>>()?;
@@ -214,7 +214,8 @@ fn send(
     }
 }
 
-/// Previews a change that has `--where`. Fails if the change would start immediately and selects no twin.
+/// Previews a change that has `--where`. Fails if the condition selects no twin, unless the change is scheduled with
+/// `--at`, or already exists and this is not a dry run.
 fn check_condition(
     client: &Client,
     output: ResultPrinter,

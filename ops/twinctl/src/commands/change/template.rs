@@ -24,7 +24,7 @@ const SECTIONS: [&str; 2] = ["tags", "desired"];
 /// The differences between a template's values and those of the twins that it selects.
 #[derive(Default)]
 pub(super) struct TemplateDifferences {
-    /// The lines of the change's list.
+    /// The NDJSON lines to upload as the change's list: one patch for each twin that differs.
     lines: Vec<String>,
     /// Maps each property, old value and new value to the number of affected twins and an example twin's id.
     counts: BTreeMap<[String; 3], (u64, String)>,

@@ -17,8 +17,8 @@ use crate::commands::preview::audit;
 use crate::failure::CommandError;
 use crate::limits::PREVIEW_TAGS_BYTES_MAX;
 
-/// Adds the effects on existing twins to a plan. `items` are the definitions, which the node has already validated
-/// individually, in step order.
+/// Adds the effects on existing twins to a plan. `items` holds the definitions in step order; the node has already
+/// validated each of them individually.
 pub(super) fn preview(
     client: &Client,
     items: &[(&FolderDefinition, Value)],

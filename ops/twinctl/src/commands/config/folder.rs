@@ -151,7 +151,7 @@ impl Folder {
         }
     }
 
-    /// Adds a warning about a table, unless an earlier row caused the same warning.
+    /// Adds a warning about a table, unless it is a duplicate or the folder already has `CONVERGE_LINES_MAX` warnings.
     pub(super) fn warn(&mut self, place: &Place, warning: Option<String>) {
         let is_new = |why: &String| {
             self.warnings.len() < CONVERGE_LINES_MAX && self.warnings.iter().all(|(_, known)| known != why)

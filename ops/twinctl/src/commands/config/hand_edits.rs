@@ -11,8 +11,8 @@ use super::toml_file::KINDS;
 use crate::client::Client;
 use crate::limits::{CONFIG_AUDIT_PAGES_MAX, PAGE_AUDIT_MAX};
 
-/// Returns the API path of the definition or site that a step stores. Returns `None` for a deletion, and for a new
-/// site, which cannot have been edited.
+/// Returns the API path of the definition that a step stores, or of the site that it updates. Returns `None` for all
+/// other steps, including the creation of a site, since a new site cannot have been edited.
 fn target(step: &Step) -> Option<String> {
     let (noun, name) = step.subject.split_once(' ').unwrap_or((&step.subject, ""));
     let sites = (step.action == Action::Update).then_some(("site", "sites"));

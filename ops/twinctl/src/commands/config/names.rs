@@ -112,8 +112,8 @@ impl Names {
         self.given.get(name)
     }
 
-    /// Returns the unit of a numeric tag or property, or an empty string if templates disagree. Returns `None` if no
-    /// template declares `name` as numeric.
+    /// Returns the unit of a numeric tag or property, or an empty string if the templates disagree or state no unit.
+    /// Returns `None` if no template declares `name` as numeric.
     pub(super) fn unit(&self, name: &str) -> Option<&str> {
         let units = self.units.get(name)?;
         Some(units.first().filter(|_| units.len() == 1).map_or("", String::as_str))

@@ -87,7 +87,8 @@ pub(super) fn future_bodies(stored: &Bodies, folder: &Folder, prunes: bool) -> B
     future
 }
 
-/// Like [`check`], but for one template's new body. `None` means that the template is deleted.
+/// Returns the warnings that storing `body` as the template `name` would cause. If `body` is `None`, checks the
+/// template's deletion instead.
 pub(in crate::commands) fn check_template(
     client: &Client,
     name: &str,

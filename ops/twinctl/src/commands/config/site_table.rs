@@ -17,8 +17,8 @@ const COLUMNS: [&str; 11] =
 pub(super) struct SiteRow {
     pub(super) place: Place,
     pub(super) site: String,
-    /// The members of the site's PUT body for which the table has columns. An empty cell becomes null, even in a tag
-    /// column.
+    /// The site's settings for which the table has columns. An empty cell becomes null, even in a tag column, but empty
+    /// calendar cells are omitted.
     pub(super) settings: Map<String, Value>,
     /// A box's serial number, and its gateway's name.
     pub(super) listed_box: Option<(String, String)>,

@@ -90,7 +90,7 @@ impl Chain {
         self.sites.iter().map(|(id, site)| (id.clone(), json!(site.tags))).chain(self.new_tags.clone()).collect()
     }
 
-    /// Returns the body of the request that tests the steps' effects, without the definitions.
+    /// Returns the body of the request that tests the steps' effects. The definitions are added to the body later.
     pub(super) fn effects(&self, folder: &Folder, prunes: bool) -> Value {
         let removed = self.unlisted_boxes(folder).into_iter().filter(|_| prunes);
         let removed: Vec<_> = removed.map(|(_, (site, name))| format!("{site}/{name}")).collect();
@@ -280,7 +280,8 @@ impl Chain {
         steps
     }
 
-    /// Returns the accepted boxes that the folder does not list, each as its serial number and gateway.
+    /// Returns the serial number and gateway of each accepted box that the folder does not list, except in archived
+    /// sites. Empty if the folder does not manage boxes.
     fn unlisted_boxes(&self, folder: &Folder) -> Vec<(&String, &GatewayKey)> {
         let listed: HashSet<_> =
             folder.rows.iter().filter_map(|row| Some((&row.site, &row.listed_box.as_ref()?.1))).collect();

@@ -1,4 +1,4 @@
-//! The age of the latest backup.
+//! Checks the age of the latest backup.
 
 use std::time::Duration;
 

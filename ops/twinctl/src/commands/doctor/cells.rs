@@ -1,5 +1,6 @@
-//! Checks for additional cells (those besides the first) that have no leader, or whose leader commits nothing. The
-//! first cell needs no check: if it had no leader, listing the cells would have failed.
+//! Checks the cells for a missing or stalled leader, for zones whose loss would stop a cell, and for surplus cells.
+//! Only additional cells (those besides the first) are checked for a missing leader: if the first cell had no leader,
+//! listing the cells would have failed.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +57,8 @@ fn check_risks(findings: &mut DoctorFindings, cells: &[Cell], balance: Option<&B
     Ok(())
 }
 
-/// Checks the list of cells, and returns the number of sites whose cell has no leader. Earlier releases have no cells.
+/// Checks the list of cells, and returns the number of sites whose cell has no leader. Returns 0 if the list is
+/// unavailable, as with releases that have no cells.
 ///
 /// **Invariant:** recovery is advised only if the responding nodes of a cell are not a majority. A node counts as
 /// responding if the active node reaches it, or if `twinctl` reaches it at its entry in `addresses`.

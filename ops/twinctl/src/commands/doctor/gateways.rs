@@ -247,7 +247,8 @@ fn fetch_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, Comm
 /// The average number of reconnections per gateway and hour.
 fn sessions_an_hour(metrics: &MetricSums, gateways: usize) -> Option<f64> {
     let opened = metrics.get("twinmesh_quic_sessions_total")?;
-    // Subtract each gateway's first connection after the node started. Gateways that are offline now count too.
+    // Subtract each gateway's first connection after the node started. `gateways` includes those that are currently
+    // offline.
     let again = opened - gateways as f64;
     // Do not extrapolate from less than an hour: one reconnect in ten minutes would count as six per hour.
     let hours = (metrics.get("twinmesh_uptime_seconds")? / 3600.0).max(1.0);

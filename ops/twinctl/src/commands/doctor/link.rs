@@ -57,7 +57,7 @@ const CAUSES: [(&[&str], &str, &str, &str); 8] = [
     ),
 ];
 
-/// Explains a TLS failure, with the remedy.
+/// Returns the meaning and remedy of the error message `said`, or `None` if it is not a known TLS failure.
 pub(crate) fn meaning_of_tls(said: &str) -> Option<String> {
     let mut of_tls = CAUSES.iter().filter(|(_, check, ..)| *check == "tls");
     let (_, _, meaning, remedy) = of_tls.find(|(words, ..)| words.iter().any(|word| said.contains(word)))?;

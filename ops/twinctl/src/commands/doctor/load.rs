@@ -1,4 +1,4 @@
-//! Checks `/metrics` for disk space, pressure and restarts.
+//! Checks `/metrics` for a recent restart, low disk space, a memory shortage and nearly exhausted budgets.
 
 use std::collections::BTreeMap;
 

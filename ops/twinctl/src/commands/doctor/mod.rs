@@ -258,7 +258,7 @@ fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> 
     }
 }
 
-/// Checks that the token is accepted, and then the cluster's nodes.
+/// Checks that the token is accepted, and then checks the cluster's nodes.
 fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Result<AnsweringNode, CommandError> {
     match client.inspect(ApiPath::new("nodes")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),

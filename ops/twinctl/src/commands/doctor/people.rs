@@ -11,8 +11,8 @@ use crate::failure::CommandError;
 /// The check fails once an alarm's notification step has been undelivered for this long. Matches `alerts.yml`.
 const UNDELIVERED_SECONDS_MAX: u64 = 300;
 
-/// Prints the cluster's warnings about sign-in, roles, policies, rules and templates. Reports nothing if the token
-/// lacks permission to read them.
+/// Reports undelivered notifications, gaps in coverage, and the cluster's warnings about sign-in, roles, policies,
+/// rules and templates. Skips any of these that the token lacks permission to read.
 pub(super) fn check(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     if let Some(settings) = read::<Definition>(client, ApiPath::new("sign-in")) {
         if settings.warnings.is_empty() {

@@ -30,7 +30,7 @@ impl StaleNodeList {
     }
 }
 
-/// A node's REST address, according to the active node's list.
+/// A node's name and REST address, taken from a list of the cluster's nodes.
 #[derive(Debug)]
 pub(super) struct NodeRestAddress {
     pub(super) name: String,
@@ -39,7 +39,7 @@ pub(super) struct NodeRestAddress {
     pub(super) is_displaced: bool,
 }
 
-/// Outcome of the search for nodes.
+/// The outcome of the search for a node that can respond for the whole cluster.
 pub(super) enum NodeSearchOutcome {
     /// A node that can respond for the whole cluster, and its node list.
     Speaker(Client, RawResponse),
@@ -47,8 +47,8 @@ pub(super) enum NodeSearchOutcome {
     Copies(Vec<StaleNodeList>),
 }
 
-/// Returns the first of several given nodes that can respond for the whole cluster, or else the node with the most
-/// useful response.
+/// Returns the first of the given nodes that can respond for the whole cluster, or else the node with the most useful
+/// response. Returns `None` if only one node was given, or if no node responds.
 pub(super) fn first_speaker(client: &Client) -> Option<Client> {
     // In order of preference: a node that recognises the token, a node that knows of no active node, and a node that
     // refuses the token and may belong to another cluster. Any other server comes last.

@@ -46,7 +46,7 @@ impl Response {
         self.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// The status, and the body as JSON or null.
+    /// The status, and the body parsed as JSON. The value is `null` if the body is not valid JSON.
     pub fn status_and_json(&self) -> (u16, Value) {
         (self.status, serde_json::from_slice(&self.body).unwrap_or_default())
     }

@@ -201,7 +201,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Extends the file by one slot.
+    /// Extends the file by one slot, and returns that slot's position.
     fn grow(&mut self) -> io::Result<usize> {
         self.file.set_len(self.slot_at(self.slots.len() + 1))?;
         self.add_slot()
@@ -242,8 +242,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the oldest sparse slot, whose live entries should be relocated. Returns `None` while a free slot is left
-    /// besides the spare.
+    /// Returns the oldest sparse slot, whose live entries should be relocated. Returns `None` if no slot is sparse, or
+    /// while an unused slot is left besides the spare.
     pub(in crate::log) fn sparse(&self) -> Option<usize> {
         if self.count_unused() > usize::from(self.keeps_spare) {
             return None;

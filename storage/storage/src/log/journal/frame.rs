@@ -254,8 +254,8 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
     Ok(Some(ParsedJournalFrame { head, items, file_bytes }))
 }
 
-/// Returns the frame size that the header at `at` declares, or 0 unless the header has this slot sequence and frame
-/// number. Verifies no checksum, so it also measures a torn frame.
+/// Returns the frame size that the header at `at` declares, capped so that the frame ends by `end`. Returns 0 unless
+/// the header has this slot sequence and frame number. Verifies no checksum, so it also measures a torn frame.
 pub(super) fn claimed_bytes(
     file: &dyn StorageBackend,
     at: u64,

@@ -34,7 +34,7 @@ pub(super) struct JournalHeader {
     pub(super) node: Option<String>,
 }
 
-/// The checksum of a header copy: CRC-32 of its encoded version and its content.
+/// The checksum of a header copy: CRC-32 of its format version (from `CHECKED_VERSION_SINCE` on) and its content.
 fn check(version: u32, said: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     if version >= CHECKED_VERSION_SINCE {
@@ -50,11 +50,11 @@ pub(super) enum FoundHeader {
     /// The file is empty.
     Nothing,
     Whole(JournalHeader),
-    /// The header was written by a newer release.
+    /// The header was written by a newer release, in this format version.
     Newer(u32),
     /// The file is not a journal.
     Foreign,
-    /// Both copies are damaged.
+    /// Both copies are damaged, or the opening number is out of range.
     Damaged,
 }
 

@@ -47,8 +47,8 @@ pub(super) fn row_bytes(key: usize, value: usize) -> u64 {
     (HEAD_BYTES + key + value) as u64
 }
 
-/// Encodes rows for a [`super::BackupChunk::Rows`]. Lengths are not checked, so keys and values must be no longer than
-/// those that a backup can hold.
+/// Encodes rows for a [`super::BackupChunk::Rows`]. Lengths are not checked: the caller must keep keys within
+/// `KEY_BYTES_MAX`, and values below `u32::MAX` bytes.
 pub fn write_rows(rows: &[BackupRow]) -> Bytes {
     let mut chunk = RowsChunk::default();
     for BackupRow { family, key, value } in rows {

@@ -30,7 +30,7 @@ const EXCLUSIVE: u64 = 0;
 /// The reason why a backup cannot begin or go on.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Another backup is under way. Only one runs at a time, as each reads the whole file.
+    /// Another exclusive backup is running. Only one runs at a time, because each may read the whole file.
     #[error("another backup is in progress: wait for it to finish")]
     UnderWay,
     /// The checkpoint that the backup needs is blocked by a full disk.
@@ -44,7 +44,7 @@ pub enum BackupError {
          {BACKUP_CHANGED_BYTES_MAX} bytes): use a faster link, or retry under lower load"
     )]
     Overtaken,
-    /// A snapshot replaced all rows of a group during the backup.
+    /// During the backup, a snapshot replaced all rows of the group that was being read, or that group was dropped.
     #[error("Raft group {0} was replaced by a snapshot from another node during the backup: retry")]
     Replaced(CellId),
     /// The storage failed or is shut down.
@@ -53,7 +53,7 @@ pub enum BackupError {
     /// The storage is shut down.
     #[error("the storage is shut down: start the node and retry")]
     ShutDown,
-    /// The file cannot be read.
+    /// The state file cannot be read.
     #[error("state.redb cannot be read: {0}; check the disk, or {RESTORE_A_BACKUP}")]
     File(redb::Error),
     /// The system's random number generator failed.

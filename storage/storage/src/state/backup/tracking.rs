@@ -102,7 +102,8 @@ impl BackupChangeTracker {
         }
     }
 
-    /// Records that all rows of a group were replaced at once, which interrupts a backup of that group.
+    /// Records that a group was dropped, or that all its rows were replaced at once. This interrupts the backup if it
+    /// is reading that group.
     pub(in crate::state) fn replaced(&mut self, group: CellId) {
         if self.group == Some(group) {
             self.broken = Some(BackupInterruption::Replaced(group));

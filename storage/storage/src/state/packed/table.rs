@@ -101,8 +101,8 @@ impl PackedTwins {
         }
     }
 
-    /// Updates the packed twin for a row that is being applied. For a hot row, returns an exact-size copy that the
-    /// dirty rows must store instead, because a grain's own buffer has spare capacity.
+    /// Updates the packed twin for a row that is being applied. For a new value of a packed twin's hot row, returns an
+    /// exact-size copy that the dirty rows must store instead, because a grain's own buffer has spare capacity.
     pub(in crate::state) fn apply(&mut self, RowChange { family, key, value }: &RowChange) -> Option<RowChange> {
         let at = ROW_TYPES.iter().position(|row_type| row_type.family == *family)?;
         let id = key.strip_prefix(ROW_TYPES[at].prefix)?;

@@ -68,7 +68,8 @@ impl ColdRows {
         Some(Self(bytes.into()))
     }
 
-    /// A copy in which one row is replaced.
+    /// Returns a copy in which the row at index `changed` is replaced; `None` if the result cannot be packed, as in
+    /// `Self::new`.
     pub(super) fn with(&self, changed: usize, row: Option<&[u8]>) -> Option<Self> {
         Self::new(self.id(), std::array::from_fn(|at| if at == changed { row } else { self.row(at) }))
     }

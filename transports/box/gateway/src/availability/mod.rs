@@ -78,7 +78,7 @@ impl Availability {
         }
     }
 
-    /// The declared state.
+    /// The declared state; `None` for the default value, `awaiting_poll` and `renamed`.
     pub fn state(&self) -> Option<AvailabilityState> {
         self.declared.state
     }
@@ -137,7 +137,8 @@ impl Gateway {
     /// remove each of them from `reported`, by reporting `null`.
     ///
     /// # Errors
-    /// [`ReportError::Invalid`] for more than 32 properties, or an invalid path.
+    /// [`ReportError::Invalid`] for more than 32 properties, or an invalid path. `ReportError::Append` if the gateway
+    /// cannot start serving the device, because of shutdown or the device limit.
     pub fn declare_unknown(&self, twin: &TwinId, unknown: Vec<UnknownValue>) -> Result<(), ReportError> {
         let mut declared = DeviceAvailability::default();
         declared.unknown = unknown;

@@ -32,7 +32,8 @@ struct Device {
     /// The changes that the node has not confirmed, oldest first. The last change is the current state, and is kept
     /// even after it is confirmed.
     changes: Vec<Change>,
-    /// The numbers of the session and the attachment in which the node confirmed the latest change.
+    /// The session number and the attachment number under which the node confirmed the latest change; `None` while that
+    /// change is unconfirmed.
     confirmed: Option<(u64, AttachmentNo)>,
     /// The number of times in quick succession that the device has gone offline. `outage_at` is when it last went
     /// offline.

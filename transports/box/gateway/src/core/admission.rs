@@ -109,8 +109,9 @@ impl AppendError {
 }
 
 impl GatewayCore {
-    /// Checks whether the outbox can accept the drafts. Fails on shutdown or disk failure, or if they exceed the
-    /// outbox's size limit, the flash budget, or the limits on devices and sources.
+    /// Checks whether the outbox can accept the drafts. Fails on shutdown, if the disk is full or has failed, if a
+    /// source's position does not increase, or if the drafts exceed the outbox's size limit, the flash budget, or the
+    /// limits on devices and sources.
     pub(crate) fn admit(&mut self, drafts: &MessageDrafts, now: Duration) -> Result<(), AppendError> {
         if self.closing {
             return Err(AppendError::ShutDown);

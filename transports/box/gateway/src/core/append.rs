@@ -27,8 +27,8 @@ pub(crate) struct MessageDrafts {
     /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
     pub(crate) items: Vec<MessageDraft>,
-    /// Whether the messages are replayed dead letters. A replay does not show that the device is in reach, so it causes
-    /// no takeover.
+    /// Whether the messages are replayed dead letters. A replay does not prove that the device is reachable, so it
+    /// causes no takeover.
     pub(crate) replayed: bool,
 }
 
@@ -246,8 +246,8 @@ impl GatewayCore {
         }
     }
 
-    /// Records that the devices of `drafts` are in reach, although the outbox did not accept the messages. This
-    /// prevents a deadlock: a full outbox may consist of a device's messages that wait for a takeover, and the takeover
+    /// Records that the devices of `drafts` are reachable, although the outbox did not accept the messages. This
+    /// prevents a deadlock: the outbox may be full of a device's messages that wait for a takeover, and the takeover
     /// needs a recent message from the device.
     pub(super) fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
         if drafts.replayed {

@@ -22,8 +22,8 @@ use crate::stay::AttachState;
 pub enum TwinLink {
     /// The gateway does not serve the device.
     NotServed,
-    /// The device is waiting to be attached. That needs a session, and the messages from this gateway's earlier periods
-    /// of serving the device must be sent first.
+    /// The device is waiting to be attached. Attaching needs a session, and waits until the messages from this
+    /// gateway's earlier periods of serving the device have been sent.
     Pending,
     /// The device is attached in this session, with this attachment number.
     Attached(AttachmentNo),
@@ -181,7 +181,7 @@ impl GatewayCore {
     /// Queues the device's row for writing, if it has changed.
     ///
     /// After a crash, the outbox file must contain either a message of the attached `Stay` or the attachment number. So
-    /// this row is committed before any message that was acked during the attachment is removed. Until the row is
+    /// this row is committed before any message acked under this attachment is deleted from the file. Until the row is
     /// durable, the device's messages are written even if they were already acked.
     fn remember(&mut self, index: TwinIndex, before: &crate::outbox::format::TwinRow) {
         let twin = &mut self.twins[index as usize];

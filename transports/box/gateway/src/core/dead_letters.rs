@@ -140,8 +140,8 @@ impl GatewayCore {
         {
             return Outlook::None(why);
         }
-        // Only state messages can be outdated, because events and alarms do not replace each other. A superseded
-        // message is outdated because another gateway has since received a message from the device.
+        // Only state messages can be outdated, because events and alarms do not replace each other. A message refused
+        // as `Superseded` is outdated, because another gateway has since received a message from the device.
         let is_superseded = letter.code == Refusal::Superseded.code();
         let outdated = letter.class == Class::State
             && self

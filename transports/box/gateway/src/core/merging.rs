@@ -111,7 +111,8 @@ impl GatewayCore {
         Some(CoalescedReport { first, body, paths })
     }
 
-    /// Raises [`MERGED_ALARM`] for monitored devices whose reports were just merged, once in each outage.
+    /// Raises [`MERGED_ALARM`] for monitored devices whose reports were just merged, at most once per device until the
+    /// next session starts.
     pub(super) fn announce_gaps(&mut self, merged: Vec<TwinIndex>, now: Duration) {
         for index in merged {
             let id = self.twins[index as usize].id.clone();

@@ -60,7 +60,7 @@ pub(crate) struct OutgoingMessage {
     pub(crate) stay: Stay,
     pub(crate) first: Seq,
     pub(crate) last: Seq,
-    /// The row that holds the message.
+    /// The message's location in the outbox file: the key of its row, and its own key.
     pub(crate) filed: StoredMessageKey,
     /// The device's index in the core.
     pub(crate) slot: TwinIndex,
@@ -195,14 +195,14 @@ impl GatewayCore {
         class != Class::Alarm && self.session.is_some_and(|session| session.is_carried)
     }
 
-    /// Returns how many batches of any size may be in flight. Each further batch needs at least `WORTHWHILE_MESSAGES`
-    /// messages.
+    /// Returns how many batches may be in flight before small batches are held back. Each further batch waits until at
+    /// least `WORTHWHILE_MESSAGES` messages are ready.
     fn eager_batches(&self) -> usize {
         match self.acks {
             None => EAGER_BATCHES,
-            // Use the shortest ack time, since it reflects network distance: a node that is slow from load must not get
-            // more small batches. On a low-latency link, small batches cost both sides more than waiting for the ack
-            // does.
+            // Use the shortest ack time, which reflects network latency and not load: an overloaded node must not get
+            // more small batches. On a low-latency link, allow only one, since waiting for its ack is cheaper for
+            // gateway and node than more small batches.
             Some(acks) if acks.quickest <= GATHER_MAX => 1,
             Some(acks) => {
                 let spaced = acks.quickest.as_micros() / EAGER_BATCH_SPACING.as_micros();

@@ -45,8 +45,8 @@ impl Gateway {
         dead.map(|(_, letter)| letter.twin.clone()).chain(waiting.map(|twin| twin.id.clone())).collect()
     }
 
-    /// Returns up to `at_most` of a device's oldest stranded reports that were measured before `until`. Reports that
-    /// were still queued become dead letters.
+    /// Returns up to `at_most` of a device's oldest stranded reports that were measured before `until`. If the dead
+    /// letters hold no such report, first moves matching reports from the device's queue to the dead letters.
     pub fn stranded_reports(&self, twin: &TwinId, until: WallTime, at_most: usize) -> Vec<StrandedReport> {
         self.shared().with(|core, now| {
             let listed = core.stranded_letters(twin, until, at_most);

@@ -64,7 +64,7 @@ impl GatewayCore {
         self.session.is_some()
             && self.rules.send_before_durable
             && self.writes.queued_bytes() + size_bytes <= UNWRITTEN_BYTES_MAX
-            // Near the cap, reports are merged, and a merged message is not sent before it is durable.
+            // Near the outbox's size limit, reports are merged, and a merged message is not sent before it is durable.
             && !self.is_near_cap()
             && drafts.items.iter().all(|draft| {
                 draft.source.is_none() && draft.index().is_some_and(|index| self.can_send_now(index, draft.class))
@@ -113,8 +113,8 @@ impl GatewayCore {
         IDLE_FLUSH_AFTER + FLASH_IDLE_FLUSH_MAX.mul_f64(self.flash.scarcity())
     }
 
-    /// Returns whether unsent reports should be merged: near the cap, or while offline with a low flash budget. In the
-    /// second case, merging keeps the file small, so that commits rewrite fewer pages.
+    /// Returns whether unsent reports should be merged: near the outbox's size limit, or while offline with a low flash
+    /// budget. In the second case, merging keeps the file small, so that commits rewrite fewer pages.
     pub(crate) fn should_merge(&self) -> bool {
         self.rules.coalesce && (self.is_near_cap() || (self.session.is_none() && self.flash.scarcity() > 0.0))
     }

@@ -54,7 +54,7 @@ impl DeviceWait {
 enum WaitReason<'a> {
     /// The node refused the device temporarily.
     Refused(&'a DeviceWait),
-    /// The node has not answered.
+    /// The node has not responded to an attach request or a batch.
     Unanswered,
     /// The node grants no flow-control credit.
     NoCredit,
@@ -177,7 +177,7 @@ impl GatewayCore {
         attaches.chain(batches).collect()
     }
 
-    /// Lists waiting devices with human-readable reasons.
+    /// Lists the devices that have waited longest, at most `WAITS_NAMED_MAX`, with human-readable reasons.
     pub(crate) fn waiting(&self, now: Duration) -> Vec<WaitingDevice> {
         let named = self.waits(now).into_iter().take(WAITS_NAMED_MAX);
         let told = named.map(|LongWaitingDevice { index, since, why }| WaitingDevice {

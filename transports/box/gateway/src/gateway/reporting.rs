@@ -137,12 +137,12 @@ impl Gateway {
     /// Raises an alarm for a device.
     ///
     /// An alarm is as durable as a report, but is numbered and sent separately, so it overtakes a backlog of reports or
-    /// events. It may have to wait for its device's attach, and for that device's messages from an earlier boot or
-    /// stay. That attach and those messages then get priority. A share of every budget is reserved for alarms, so a
-    /// full outbox or an overloaded node still accepts them.
+    /// events. It may have to wait for its device's attach, and for that device's messages from an earlier run of the
+    /// gateway or an earlier attachment. That attach and those messages then get priority. A share of every budget is
+    /// reserved for alarms, so a full outbox or an overloaded node still accepts them.
     ///
     /// An alarm is not part of the twin's document: observers receive it, and the twin keeps the latest alarms. Its
-    /// timestamp comes from this gateway's clock. The payload is limited to
+    /// timestamp comes from the wall clock of this gateway's machine. The payload is limited to
     /// [`ALARM_PAYLOAD_BYTES_MAX`](twin_core::limits::ALARM_PAYLOAD_BYTES_MAX) bytes.
     pub async fn alarm(
         &self,

@@ -23,8 +23,8 @@ pub(super) struct BoundListener {
 
 /// Runs the listener for the neighbours, and rebinds it when the address changes. Never returns.
 ///
-/// **Invariant:** an automatic listener is open only while the latest uplink state from the node says that the site
-/// shares an uplink.
+/// **Invariant:** with `auto` or `interface:NAME`, the listener is open only while the latest uplink state from the
+/// node says that the site shares an uplink.
 pub(super) async fn keep_listening(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>) {
     let is_automatic = lan.options.is_automatic();
     let mut changes = lan.watch();

@@ -171,8 +171,8 @@ impl Neighbourhood {
         });
     }
 
-    /// Records the link number and the next heartbeat time from the proxy's response. Only a new link number notifies
-    /// the subscribers.
+    /// Records, from the proxy's response, the number of the proxy's link to the node and the time of its next
+    /// heartbeat. Notifies the subscribers only if the link number has changed.
     pub(super) fn holder_answered(&self, answer: &NeighbourAnswer) {
         let beats_at = heartbeat_instant(answer.beats_in_ms);
         self.change_if_holder(&answer.name, |state| {

@@ -22,8 +22,8 @@ use crate::limits::{
 use crate::session::attempt::FreshLink;
 use crate::shared::GatewayShared;
 
-/// Connects through the proxy, if this gateway should use one. If the proxy has just lost its link to the node, waits
-/// up to `HOLDER_AWAY_MAX` for it to reconnect.
+/// Connects through the proxy. If the proxy has just lost its link to the node, waits up to `HOLDER_AWAY_MAX` for it to
+/// reconnect. Returns `None` if there is no proxy to use, or the attempt fails.
 pub(crate) async fn connect_via_proxy(
     shared: &GatewayShared,
     lan: &Neighbourhood,
@@ -121,7 +121,7 @@ enum AlternativeRoute {
     Through(Known),
 }
 
-/// Returns the route that the session should take, if it differs from the current one.
+/// Returns the route on which the session should open a new link; `None` if it should keep its current link.
 fn alternative_route(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -> Option<AlternativeRoute> {
     if lan.inspect(|state| state.is_leaving) {
         return None;

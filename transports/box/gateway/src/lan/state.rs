@@ -14,7 +14,7 @@ use super::known_peers::StoredNeighbours;
 /// The gateway's mutable LAN state. Times are readings of the gateway's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LanState {
-    /// The address at which other gateways reach this one; `None` until it listens.
+    /// The address at which other gateways reach this one; `None` while this gateway is not listening.
     pub(super) address: Option<String>,
     /// Why the listener could not be bound, if that failed.
     pub(super) not_listening: Option<String>,
@@ -24,7 +24,7 @@ pub(super) struct LanState {
     /// When the uplink's epoch or mode last changed.
     pub(super) uplink_at: Duration,
     pub(super) holder: HolderStatus,
-    /// The number of the proxy's current link, from its last response.
+    /// The number of the proxy's current link to the node, from the proxy's last response.
     pub(super) holder_link: u64,
     /// The time of the proxy's next heartbeat, if it has reported one.
     pub(super) holder_beats_at: Option<Instant>,

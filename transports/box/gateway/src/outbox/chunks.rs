@@ -4,8 +4,8 @@
 //! A chunk's *note* is a separate row that records which of the chunk's messages are settled. Notes are written lazily:
 //! losing a note in a crash is harmless, because the node detects the resent messages by their sequence numbers, and
 //! most chunks are deleted whole within milliseconds. A note is written immediately if it records a dead letter, since
-//! resending that message could have an effect. It is written with the next commit if a waiting message keeps its chunk
-//! in the file for long.
+//! resending that message could have an effect. The note of a long-lived chunk, which still holds a pending message, is
+//! written with the next commit.
 //!
 //! Rows are cached in memory and evicted oldest first, so that sending rarely reads the disk. When settled messages
 //! take up too much of the file, rows that consist mostly of settled messages are rewritten without them.

@@ -36,7 +36,7 @@ pub enum OutboxError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The database could not be opened.
+    /// The database could not be opened, read or written.
     #[error("cannot open the outbox {path}: {source}; {}", remedy(source))]
     Open {
         /// The outbox file's path.
@@ -73,12 +73,12 @@ pub enum OutboxError {
         /// The format version found in the file.
         found: u32,
     },
-    /// The outbox's metadata is corrupt.
+    /// The outbox's metadata, one of its rows, or the database structure is corrupt.
     #[error("the outbox {path} is corrupt ({what}: {message}); move the file away to start a new outbox")]
     Damaged {
         /// The outbox file's path.
         path: PathBuf,
-        /// The name of the corrupt record.
+        /// The name of the corrupt part of the file.
         what: String,
         /// Description of the corruption.
         message: String,
@@ -283,7 +283,7 @@ pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<
     Ok(read)
 }
 
-/// Reads a whole row.
+/// Reads a chunk's whole row; `None` if no chunk has this key.
 pub(crate) fn read_row(db: &Database, key: u64) -> Result<Option<Bytes>, redb::Error> {
     Ok(db.begin_read()?.open_table(CHUNKS)?.get(key)?.map(|row| Bytes::copy_from_slice(row.value())))
 }

@@ -42,7 +42,7 @@ pub(crate) struct PendingMessage {
     pub(crate) sent: bool,
     /// The number of the write that must be durable before the message may be sent; 0 if none.
     pub(crate) hold: u64,
-    /// The monotonic time of the append, in milliseconds; 0 for a message of an earlier boot.
+    /// The monotonic time of the append, in milliseconds; 0 for a message from an earlier run of the gateway.
     pub(crate) appended_ms: u64,
     /// A placeholder sent instead of the stored body, declaring the message's numbers lost.
     pub(crate) placeholder: Option<Arc<LostPlaceholder>>,
@@ -114,8 +114,8 @@ impl SendQueue {
     /// messages.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
         debug_assert!(self.queue.back().is_none_or(|last| (last.stay, last.last) < (pending.stay, pending.first)));
-        // Allocate room for just one message: most devices never have more waiting, and a queue never releases its
-        // capacity.
+        // Allocate room for just one message: most devices never have more than one queued, and a queue never releases
+        // its capacity.
         if self.queue.capacity() == 0 {
             self.queue.reserve_exact(1);
         }

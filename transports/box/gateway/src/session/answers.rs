@@ -9,7 +9,7 @@ use crate::session::end::SessionEnd;
 /// The latest connection outcome for each address, in the order in which the addresses were first recorded.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectOutcomes {
-    /// Failures that are not tied to an address, such as those of DNS lookups and of other routes.
+    /// Failures that are not tied to an address, such as failed DNS lookups and failed attempts on other routes.
     failures: Vec<String>,
     answers: Vec<(NodeAddress, SessionEnd)>,
 }

@@ -64,7 +64,7 @@ impl FreshLink {
 pub(crate) enum ConnectFailure {
     /// The node responded, but the connection was refused or failed.
     Answered(SessionEnd),
-    /// The node did not respond.
+    /// No usable response arrived from the node: it was silent, or a socket or network error occurred.
     Silent(SessionEnd),
 }
 

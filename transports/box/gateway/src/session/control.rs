@@ -1,5 +1,5 @@
-//! Sends on the control stream: attaches, detaches, confirmations of desired changes, method responses and feature
-//! requests. Also runs the core's timers.
+//! Sends the gateway's frames on the control stream, such as attaches, detaches, confirmations of desired changes,
+//! method responses and feature requests. Also runs the core's timers.
 
 use tokio::io::AsyncWrite;
 use twin_transports::codec::{Frame, FrameError, FrameWriter};

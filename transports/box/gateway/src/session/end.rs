@@ -8,7 +8,7 @@ use twin_transports::frames::session::Refused;
 use twin_transports::link::LinkError;
 use twin_transports::refuse::RefusalCode;
 
-/// The reason why a session ended.
+/// The reason why a session or a connection attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionEnd {
     /// The gateway is shutting down.
@@ -32,7 +32,7 @@ pub(crate) enum SessionEnd {
     /// The node belongs to an abandoned cluster: this gateway has already reported to a higher lineage (restore count).
     #[error("{0}")]
     GivenUp(String),
-    /// The link failed.
+    /// Any other failure, such as a lost link, a timeout or a protocol error.
     #[error("{0}")]
     Failed(String),
     /// A node search ended without a session. Combines the outcomes of all addresses that were tried.

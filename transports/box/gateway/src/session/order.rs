@@ -25,8 +25,8 @@ impl AddressPreference {
         self.first = Some(address.clone());
     }
 
-    /// Moves this address to the end of the order: its node refused the gateway, failed verification, or did not
-    /// respond.
+    /// Moves this address to the end of the order. Called if its node refused the gateway, failed verification or did
+    /// not respond, or if its session ended soon after opening.
     pub(crate) fn left(&mut self, address: &NodeAddress) {
         self.first = self.first.take().filter(|first| first != address);
         self.last.retain(|last| last != address);

@@ -25,7 +25,8 @@ const RESERVED_VERSION: [u8; 4] = [0x1a, 0x2a, 0x3a, 0x4a];
 /// limit for the source address.
 const FIRST_BYTE: u8 = 0xe0;
 
-/// Returns the shortest of several round-trip times to `host:port`, or `None` if the node did not respond.
+/// Returns the shortest of several round-trip times to `host:port`, or `None` if the name was not resolved or the node
+/// did not respond.
 pub(super) async fn round_trip(
     node: &str,
     proxy: Option<Arc<HttpProxy>>,

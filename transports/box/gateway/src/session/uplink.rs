@@ -196,7 +196,8 @@ fn push(
     }
 }
 
-/// Returns the messages' bodies, reading from disk any that are not in memory.
+/// Returns the messages' bodies, reading from disk any that are not in memory. An entry is `None` if its body is
+/// missing or unreadable on disk.
 fn bodies(shared: &GatewayShared, messages: &[OutgoingMessage]) -> Result<Vec<Option<Bytes>>, String> {
     let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
     let mut read = Vec::new().into_iter();
@@ -213,7 +214,7 @@ fn bodies(shared: &GatewayShared, messages: &[OutgoingMessage]) -> Result<Vec<Op
         .collect())
 }
 
-/// Reads acks.
+/// Reads the acks and credit grants of one class's stream, until the session ends.
 async fn read(
     shared: &GatewayShared,
     link: &Link,

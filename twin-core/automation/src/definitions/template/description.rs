@@ -34,7 +34,8 @@ pub struct DeviceKind {
 pub struct TwinDescription {
     /// The descriptions of properties.
     pub properties: Members,
-    /// The name and `when` condition of each rule that has an alarm.
+    /// The name and `when` condition of each rule that selects the twin and has an alarm. Rules about silence have no
+    /// `when`, and are omitted.
     pub rules: Vec<(DefinitionName, String)>,
 }
 
@@ -159,8 +160,8 @@ pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
 }
 
 impl Definitions {
-    /// The templates that describe properties and may select twins of these sites. The description of a binding limit
-    /// gets the member `binding`.
+    /// Returns the texts, in `language`, of the templates that describe properties and may select twins of these sites.
+    /// The description of each property with a binding limit gets the member `binding`.
     pub fn template_words<'a>(&'a self, language: &str, sites: &[&SiteId]) -> Vec<TemplateWords<'a>> {
         let is_relevant = |template: &&Template| {
             !template.properties.is_empty()

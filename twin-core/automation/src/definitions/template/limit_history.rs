@@ -19,7 +19,7 @@ use crate::fields::TwinFields;
 use crate::limits::FORMER_LIMITS_BYTES_MAX;
 use crate::places::Timeline;
 
-/// The limits of one tenure's readings, oldest first, each with the time until which it applies.
+/// The limits that apply to one tenure's readings, oldest first, each with the time until which it applies.
 pub type LimitHistory = Vec<(WallTime, OwnLimits)>;
 
 /// A template's body, reduced to its selectors and limits; `None` if it has no limit.
@@ -39,8 +39,8 @@ fn limits_only(template: &StoredDefinition) -> Option<Value> {
 }
 
 impl DefinitionSet {
-    /// Appends to `former_limits` the limits that an edit has replaced. Before its creation, a template counts as
-    /// having no limits.
+    /// Appends to `former_limits` the limits that an edit has replaced, and drops the oldest entries if they exceed
+    /// `FORMER_LIMITS_BYTES_MAX`. Before its creation, a template counts as having no limits.
     pub fn keep_former_limits(&mut self, before: &Self, now: WallTime) {
         let kind = DefinitionKind::Template;
         let created = self.all.iter().filter(|new| before.get(new.kind, &new.name).is_none());

@@ -1,7 +1,7 @@
-//! The limits of a twin's properties, as its templates state them.
+//! The limits of a twin's properties, as its templates declare them.
 //!
-//! **Invariant:** screens, watches and coverage merge templates in the same way: for each member, the first template by
-//! name that has the member wins.
+//! **Invariant:** screens, watches and coverage merge templates in the same way: for each member of a property's
+//! description, the first template in name order that has the member wins.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -162,7 +162,7 @@ impl Declaration {
     }
 }
 
-/// A property that may have binding limits for some twins.
+/// A property whose limits may be binding (checked by coverage) for some twins.
 #[derive(Debug)]
 pub(crate) struct LimitedProperty {
     pub(crate) name: String,
@@ -229,8 +229,8 @@ impl LimitedProperty {
 
     /// The limits of a twin, if its watch comes from the template at position `at`.
     pub(crate) fn watched_by(&self, at: usize, twin: TwinFields<'_>) -> Option<TwinLimit<'_>> {
-        // Check this template's selectors first, so that limits are merged only for the rules of the twin's own
-        // templates.
+        // Check this template's selectors first, to avoid merging limits for a rule whose template does not select the
+        // twin.
         let own = self.declarations.get(at).filter(|own| own.selects(twin))?;
         self.of(twin).filter(|limit| limit.deciding().is_some_and(|deciding| std::ptr::eq(deciding, own)))
     }
@@ -278,7 +278,7 @@ impl<'a> TwinLimit<'a> {
         self.deciding()?.stated.watch.as_ref()
     }
 
-    /// The template that declares the watch, or else the first template with a limit.
+    /// The first template that has the member `watch`, or else the first template with a limit.
     pub(crate) fn template(self) -> &'a DefinitionName {
         let limiting = || self.declarations().find(|one| Side::ALL.into_iter().any(|side| one.stated.has(side)));
         &self.deciding().or_else(limiting).unwrap_or(&self.property.declarations[0]).template
@@ -288,8 +288,9 @@ impl<'a> TwinLimit<'a> {
         self.first(|stated| stated.unit)?.0
     }
 
-    /// Returns true if the limit is binding, so that coverage checks it. A limit without a watch is binding only if it
-    /// is for chilled or frozen goods.
+    /// Returns true if the limit is binding, so that coverage checks it. `watch = false` makes a limit non-binding.
+    /// Without the member `watch`, a limit is binding only if it is for chilled or frozen goods and no template
+    /// declares `absolute`.
     pub(crate) fn is_binding(self) -> bool {
         if let Some(deciding) = self.deciding() {
             return deciding.stated.watch.is_some();
@@ -310,7 +311,7 @@ impl<'a> TwinLimit<'a> {
         self.declarations().any(|declaration| declaration.stated.has(side))
     }
 
-    /// The tag that the templates name for a twin's own limit.
+    /// The name of the tag that holds a twin's own limit, as given by `minTag` or `maxTag`.
     pub(crate) fn tag(self, side: Side) -> Option<&'a str> {
         self.first(|stated| stated.tag(side)).map(|(_, tag)| tag.tag.as_str())
     }
@@ -404,7 +405,7 @@ pub(crate) struct Excess {
 }
 
 impl Definitions {
-    /// The limits of a twin that coverage checks.
+    /// The twin's binding limits, which coverage checks.
     pub(crate) fn binding_limits<'a>(&'a self, twin: TwinFields<'_>) -> Vec<TwinLimit<'a>> {
         self.limited.iter().filter_map(|property| property.of(twin)).filter(|limit| limit.is_binding()).collect()
     }

@@ -32,7 +32,7 @@ pub struct LimitTag {
     pub property: String,
     /// The tag's name.
     pub tag: String,
-    /// The limit is a maximum.
+    /// Whether the limit is a maximum rather than a minimum.
     pub is_max: bool,
     /// The values that may be set without the scope `operate`.
     pub range: Option<RangeInclusive<f64>>,
@@ -113,7 +113,7 @@ impl Definitions {
         limits
     }
 
-    /// The tags that hold the limits of a twin with these tags.
+    /// The limit tags declared by the templates that select a twin with this id, site and `tags`.
     pub fn limits_of(&self, id: &TwinId, site: &SiteId, tags: &Members) -> Vec<&LimitTag> {
         self.limit_tags(id, TwinFields::Live(&draft(id, site, tags)))
     }

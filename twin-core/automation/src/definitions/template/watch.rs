@@ -27,7 +27,7 @@ const MEMBERS: [&str; 7] = ["for", "severity", "critical", "valid", "during", "i
 pub(crate) struct Watch {
     for_ms: u64,
     severity: Severity,
-    /// The margin beyond a limit that opens a critical alarm at once.
+    /// A critical alarm opens immediately if a reading is beyond a limit by more than this margin.
     pub(super) critical: Option<f64>,
     pub(super) valid: Option<RangeInclusive<f64>>,
     during: Option<Schedule>,
@@ -81,7 +81,7 @@ impl Watch {
     }
 }
 
-/// One of the four rules of a watch.
+/// One of the four rules that a watch can generate.
 #[derive(Clone, Copy)]
 struct Level {
     name: &'static str,
@@ -155,7 +155,8 @@ impl Source<'_> {
         })
     }
 
-    /// The user's texts in a language, falling back to the user's untranslated texts, and then to the built-in texts.
+    /// The alarm's texts in `language`: the template's translation, falling back to its untranslated texts, and then to
+    /// the built-in texts. The title is always built in.
     fn words(&self, level: Level, language: Language) -> AlarmWords {
         let scale = self.stated.scale();
         let is_cold = scale.is_some_and(|scale| self.stated.maxima().any(|max| scale.is_cold(max)));

@@ -116,9 +116,9 @@ fn row_bytes(owner: &impl GrainOwner) -> u64 {
     budgets.packed_bytes() + budgets.dirty_bytes()
 }
 
-/// Whether grains should be evicted to make room for packed twins and dirty rows. Once those rows take more memory than
-/// the grains' own budget, grains get only half of what remains of the shared budget. Grains must be evicted early,
-/// since the allocator reuses a page for another allocation size only once the page is empty.
+/// Whether grains should be evicted to make room for packed twins and dirty rows, which together use `row_bytes`. Once
+/// `row_bytes` exceeds the grains' own budget, grains get only half of what remains of the shared budget. Grains must
+/// be evicted early, since the allocator reuses a page for another allocation size only once the page is empty.
 fn is_crowded(budget: &GrainMemory, grain_bytes: u64, row_bytes: u64) -> bool {
     let weight = if row_bytes > budget.bytes_max() { 2 } else { 1 };
     row_bytes + weight * grain_bytes > budget.shared_bytes_max()

@@ -64,7 +64,8 @@ impl Membership {
             if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
                 return Ok(());
             }
-            // The replica move was withdrawn after its target had become a voter. The controller will finish the move.
+            // The replica move was cancelled after its target had already become a voter. Change nothing: the
+            // controller will finish the move.
             if cell.leaving == cell.target() && cell.leaving.is_some_and(|target| members.voters.contains(&target)) {
                 return Ok(());
             }

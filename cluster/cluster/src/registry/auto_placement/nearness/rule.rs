@@ -1,8 +1,8 @@
 //! The placement rule, and the survey state that it keeps for each site.
 //!
 //! A site moves only if another cell is nearer by a margin, which is smaller for a new site than for a settled site. A
-//! new site's cell was chosen by site count, and the site has few twins to copy, so the larger margin would make an
-//! arbitrary choice permanent. An even smaller margin would let jitter trigger moves.
+//! new site has few twins to copy, and its cell was chosen only by the number of sites per cell, so the larger margin
+//! would make an arbitrary choice permanent. An even smaller margin would let jitter trigger moves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

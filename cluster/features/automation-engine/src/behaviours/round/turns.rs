@@ -169,8 +169,8 @@ impl<'a> Round<'a> {
         matches!(exports_turn, Ok(false))
     }
 
-    /// Finds the twin's oldest cause that needs the code to run. Older causes do not need the code: their items are
-    /// discarded, and their calls are answered here.
+    /// Finds the twin's oldest cause that requires running the code. Older causes are handled here without the code:
+    /// mailbox items are discarded, and calls are answered.
     fn next_cause(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>) -> Result<BehaviourCause, Next> {
         while !(self.is_over() || twin.inbox.items.is_empty() && claimed.calls.is_empty()) {
             let Inbox { epoch, items, has_more, kept, .. } = &twin.inbox;
@@ -225,8 +225,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Removes a turn's cause from its queue, and adds the request that commits the result. Returns when to serve the
-    /// twin next.
+    /// Removes a turn's cause from its queue, and adds to the round the request that commits the turn's result. The
+    /// return value says when to serve the twin next.
     fn complete(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>, prepared: &Prepared, turn: Turn) -> Next {
         let Prepared { cause, code, now, span, .. } = prepared;
         let Some(activation) = &mut twin.activation else { unreachable!("a behaviour has taken the cause") };

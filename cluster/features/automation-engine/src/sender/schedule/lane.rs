@@ -91,8 +91,8 @@ impl Lane {
         Work::Oldest {
             batch: if self.witness.is_some() { 1 } else { self.batch.unwrap_or(batch_max) },
             requests: if self.is_healthy() { requests } else { 1 },
-            // Defer the gap message while there is an accepted witness, so that a single message reports all the
-            // rejected items that are dropped because the witness was accepted.
+            // Defer the gap message while there is an accepted witness. Rejected items before the witness are dropped
+            // one by one, and a single gap message then reports them all.
             with_gap: self.witness.is_none() || is_gap_failing,
             accepted: self.witness,
         }
@@ -108,7 +108,8 @@ impl Lane {
         self.batch = self.batch.map(|batch| 2 * batch).filter(|batch| *batch < batch_max);
     }
 
-    /// Notes the end of a witness's turn, with its sequence number if it was accepted.
+    /// Records the end of a turn that sent a witness. `accepted` is the witness's sequence number, if the receiver
+    /// accepted it.
     pub(super) fn end_witness(&mut self, accepted: Option<u64>) {
         if let (Some(FollowUp::Witness(from)), Some(fault)) = (self.follow_up.take(), &mut self.fault) {
             fault.witnesses = fault.witnesses.saturating_add(1);

@@ -74,7 +74,8 @@ impl Schedule {
     /// Begins the next turn, choosing among the available sites.
     ///
     /// # Errors
-    /// No turn is due. The error holds the time at which to poll again, unless an event occurs first.
+    /// No turn is due. The error holds the time at which to poll again, or `None` if no turn can begin until a turn
+    /// ends or a queue changes.
     pub(crate) fn next(
         &mut self,
         now: Duration,

@@ -33,7 +33,7 @@ impl BatchAnswerQueue {
         std::mem::swap(&mut *self.queue.lock(), into);
     }
 
-    /// Resolves when answers may be queued. Spurious wake-ups are possible.
+    /// Resolves when the queue may contain answers. Spurious wake-ups are possible.
     pub(super) async fn some(&self) {
         self.some.notified().await;
     }

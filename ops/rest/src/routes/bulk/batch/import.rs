@@ -89,7 +89,7 @@ pub(crate) struct ImportItem {
     /// Ignored: a history contains only changes made in this cluster.
     #[schema(value_type = Option<serde_json::Value>)]
     history: (),
-    /// `*`, which works like the header `If-None-Match: *`: the item is refused with status 412 if the twin exists.
+    /// Must be `*`. Works like the header `If-None-Match: *`: the item is refused with status 412 if the twin exists.
     #[schema(pattern = r"^\*$")]
     if_none_match: Option<String>,
     /// Works like the `Idempotency-Key` header of a PUT: a retried item takes effect only once. Deleting a twin deletes

@@ -15,8 +15,8 @@ pub(crate) fn is_blank(line: &[u8]) -> bool {
     line.trim_ascii().is_empty()
 }
 
-/// Whether this first line starts a JSON array or a multi-line JSON document. Such a body is refused as a whole,
-/// because otherwise only its last item would parse as a line and be applied.
+/// Whether this first line starts a JSON array or a multi-line JSON document. Such a body is refused as a whole.
+/// Otherwise its last item, which has no trailing comma, could parse as a line and be the only item applied.
 pub(crate) fn starts_multiline_json(line: &[u8]) -> bool {
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
     let goes_on = matches!(line.last(), Some(b'[' | b'{' | b',' | b':'));

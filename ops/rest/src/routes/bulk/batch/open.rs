@@ -23,7 +23,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::routing::guard::audit_end;
 
-/// Begins a batch.
+/// Starts a batch, and returns its streaming response.
 pub(super) fn open(
     request: &HttpRequest,
     payload: Payload,

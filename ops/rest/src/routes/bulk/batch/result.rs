@@ -23,7 +23,7 @@ pub(crate) struct BatchRefused<'a> {
     problem: ItemProblem<'a>,
 }
 
-/// A response line for an item that changed a twin.
+/// A response line for an item that was written to its twin.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BatchDone<'a> {
@@ -51,7 +51,8 @@ pub(crate) struct BatchDone<'a> {
     /// For a device imported from another service: why it cannot authenticate with this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     locked_out: Option<&'a str>,
-    /// True if an imported key or thumbprint of the device follows a group credential, and so can be revoked with it.
+    /// True if an imported key or thumbprint of the device is tied to a group credential, and so can be revoked with
+    /// it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     in_group: bool,

@@ -141,7 +141,8 @@ impl MultiCellBatch {
         self.flush().await
     }
 
-    /// Sends a part to its cell. Retries for up to `FORWARD_RETRY_TIMEOUT` while the cell is unreachable or busy.
+    /// Sends a part to its cell. Retries for up to `FORWARD_RETRY_TIMEOUT` while the cell is unreachable or busy,
+    /// unless the cell is in `failing` or this node is stopping.
     async fn send(&self, cell: CellId, body: Bytes) -> Result<CellBatchResponse, HttpProblem> {
         let asked = CellRequest {
             target: self.request.path().to_owned(),

@@ -83,7 +83,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     out: Vec<u8>,
     /// The deadline for sending `out`, while the channel to the client is full.
     unread_at: Option<Instant>,
-    /// Whether the client has closed the response. The items that it sent are still carried out.
+    /// Whether the client has closed the response stream. The items that the client sent are still executed.
     is_unread: bool,
 }
 
@@ -203,8 +203,8 @@ impl<J: BatchOperation> BatchRun<J> {
                         return;
                     }
                     // This item's outcome may be unknown, so only the client may retry it. Later items wait for an
-                    // election. If another node is already the leader, they are refused instead, so that the client's
-                    // retry reaches that node.
+                    // election. If another node is already the leader, the later items are refused instead, so that the
+                    // client's retry reaches that node.
                     (Refusal::Unavailable { .. }, _) if waits && !another_leads(&self.cluster) => {
                         self.hold_until = Some(now + BATCH_STALL_TIMEOUT);
                     }
@@ -448,8 +448,7 @@ impl<J: BatchOperation> BatchRun<J> {
         self.is_open = false;
         self.chunks.close();
         if self.lines.has_more() {
-            // This happens only when the node is stopping. The lines that are already buffered are still processed
-            // first.
+            // Unprocessed lines remain only if the node is stopping. They are still processed before the batch ends.
             return;
         }
         match (self.lines.last(), broken) {

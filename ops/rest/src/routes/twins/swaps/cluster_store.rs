@@ -78,7 +78,7 @@ impl ClusterStore<'_> {
         Ok(HttpResponse::Ok().content_type("application/octet-stream").body(body))
     }
 
-    /// Reads a twin of this cell, and whether its device has credentials of its own.
+    /// Reads a twin of this cell. The flag is true if its device has credentials of its own or is disabled.
     async fn read_with_credentials(&self, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
         let found = self.read(twin).await?;
         let credentials = self.rest.cluster.mqtt_devices()?.device_credentials(twin)?;
@@ -119,7 +119,7 @@ impl ClusterStore<'_> {
         self.rest.cluster.call(twin, command, bytes).await
     }
 
-    /// Returns the cell that owns an id, or `None` if that is this cell.
+    /// Returns the cell that owns the twin id, or `None` if this cell owns it.
     fn other_cell_of(&self, twin: &TwinId) -> Result<Option<CellId>, HttpProblem> {
         let cell = self.rest.cluster.registry()?.cell_of_twin(twin)?;
         Ok((cell != self.rest.cluster.id()).then_some(cell))

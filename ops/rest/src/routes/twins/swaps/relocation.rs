@@ -28,7 +28,7 @@ use crate::request::problem::HttpProblem;
 pub(super) struct Relocation {
     pub(super) twin: TwinId,
     pub(super) site: SiteId,
-    /// The desired properties in the new site; `None` keeps the present ones.
+    /// The desired properties in the new site; `None` keeps the twin's current desired properties.
     pub(super) desired: Option<Members>,
 }
 

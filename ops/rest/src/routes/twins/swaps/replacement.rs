@@ -85,7 +85,8 @@ impl Replacement {
         Err(contended(&self.old))
     }
 
-    /// Returns the incarnation of the old twin that an earlier attempt copied to the new twin, if any.
+    /// Returns the old twin's incarnation as recorded in the new twin's tags by an earlier attempt, or `None` if the
+    /// new twin does not replace the old one.
     fn replaced_incarnation<'a>(&self, new: &'a Snapshot) -> Option<&'a Value> {
         let replaces = new.tags.get(REPLACES)?.as_str()?;
         new.tags.get(REPLACES_INCARNATION).filter(|_| replaces == self.old.as_str())

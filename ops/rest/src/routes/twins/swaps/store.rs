@@ -93,7 +93,7 @@ impl Snapshot {
         if let Value::Object(members) = desired { members } else { Members::new() }
     }
 
-    /// The precondition that the twin has not changed since this snapshot.
+    /// Returns a precondition that holds only if the twin's etag has not changed since this snapshot.
     pub(super) fn unchanged(&self) -> Precondition {
         Precondition::AnyOf(vec![self.etag.clone()])
     }
@@ -109,13 +109,15 @@ pub(super) trait TwinStore {
     /// refused with `other-site`.
     async fn read_if_here(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
 
-    /// Reads a twin that another cell holds.
+    /// Reads a twin from another cell. Returns `None` if this cell owns the id, the twin does not exist, or the caller
+    /// is site-limited.
     async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
 
     /// Writes to a twin of this cell.
     async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;
 
-    /// Writes to an existing twin, in a transaction which requires that `guard` is unchanged.
+    /// Writes to an existing twin, in a transaction that commits only if the twin `guard` is unchanged since its
+    /// snapshot.
     async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;
 
     /// Returns an unfinished bulk change that may still write to `twin`, which must be in this cell.
@@ -124,7 +126,7 @@ pub(super) trait TwinStore {
     /// Fails if the filters or the document rules would refuse `command`, which creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
 
-    /// Fails if the caller may not give the new device the alarm limits in these tags.
+    /// Fails if the caller is not permitted to give the new device the alarm limits that `tags` set.
     fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem>;
 
     /// Reads a twin from any cell. Fails if the device's credentials prevent a move to `to`, a site in this cell.
@@ -162,8 +164,8 @@ pub(super) fn conflict(code: &'static str, detail: String) -> HttpProblem {
     HttpProblem::new(StatusCode::CONFLICT, code, detail)
 }
 
-/// The problem for a swap whose attempts all conflicted with other writes. Its code is not `busy`, because `busy`
-/// guarantees that nothing was changed.
+/// Builds the 503 response for a swap whose attempts all conflicted with other writes. Its code is not `busy`, because
+/// `busy` guarantees that nothing was changed.
 pub(super) fn contended(twin: &TwinId) -> HttpProblem {
     let detail =
         format!("twin {twin} changed during each of {SWAP_ATTEMPTS_MAX} attempts; repeat the request to finish");

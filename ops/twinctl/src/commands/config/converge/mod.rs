@@ -1,4 +1,5 @@
-//! Updates existing twins to match a configuration folder that has a `[converge]` table.
+//! Updates twins to match a configuration folder that has a `[converge]` table, or that lists devices or archived
+//! sites.
 //!
 //! `target` computes the values that the folder specifies, and `values` compares them with a twin's values. `survey`
 //! makes this comparison for all twins; `moves` handles moved devices, and `boxes` handles the boxes' maps. A survey

@@ -24,7 +24,8 @@ impl<'a> Survey<'a> {
         self.find_boxes();
         let rows = &self.target.folder.devices;
 
-        // Index the twins that no row lists: by former id, and by the row that they inherited as a replacement.
+        // Index the twins that no row lists: `moved` by the id that each twin had before its move, and `successors` by
+        // the row of the device that each twin replaced.
         let mut moved = BTreeMap::new();
         let mut successors = BTreeMap::new();
         let mut short_names = BTreeSet::new();
@@ -55,8 +56,8 @@ impl<'a> Survey<'a> {
         self.found
     }
 
-    /// Returns the former ids of unfinished moves, if the survey has not deferred twins with those ids. Such twins may
-    /// exist.
+    /// Returns the former ids of twins with unfinished moves, except ids that the survey already tracks. A twin may
+    /// still exist under such an id, so the survey must be repeated to find it.
     pub(super) fn overlooked_former_ids(&self) -> Vec<TwinId> {
         let applied = self.deferred.values().map(|twin| self.resumed(twin).applied);
         let former = applied.filter(|applied| applied.is_moving.is_some()).filter_map(|applied| applied.was);
@@ -103,7 +104,8 @@ impl<'a> Survey<'a> {
                 &successor.id,
                 format!("it has replaced {}: update {}", row.id, row.place),
             );
-            // The old device may have been admitted again.
+            // A gateway may have recreated the old device's twin. If that twin exists, put it back among the deferred
+            // twins, to be handled as unlisted.
             self.deferred.extend(twin.etag.is_some().then(|| (row.id.clone(), twin.clone())));
             twin = successor;
         }
@@ -129,7 +131,8 @@ impl<'a> Survey<'a> {
 
         let tags = self.compare(&twin, start, Some(row));
         if let Some(old) = &old {
-            // Check for lost rules here, because the node's preview covers only twins that keep their ids.
+            // Check here whether the device loses a rule by moving, because the node's preview covers only twins that
+            // keep their ids.
             let rules = |twin: &Twin, tags| self.target.definitions.describe(&twin.id, &twin.site, tags).rules;
             let kept = rules(&twin, &tags);
             // A rule also counts as kept if another template's watch has the same condition.

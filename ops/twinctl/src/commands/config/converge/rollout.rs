@@ -24,7 +24,7 @@ const ID_PREFIX: &str = "config-apply-";
 /// The latest change that `twinctl config apply` has started.
 pub(super) struct Latest {
     pub(super) change: Change,
-    /// Whether the change has received its list, and the folder has not been edited since.
+    /// Whether the change has received its list of twins, and the folder has not been edited since.
     pub(super) is_current: bool,
 }
 

@@ -73,8 +73,8 @@ fn visit_all<'a>(client: &Client, mut survey: Survey<'a>) -> Result<Survey<'a>, 
     Ok(survey)
 }
 
-/// Reports a changed offset as a loss of coverage if the twin has an open alarm: the offset could clear the alarm
-/// although the device is as warm as before.
+/// Reports a changed calibration offset as a loss of coverage if a rule has an open alarm on the twin: the new offset
+/// could clear the alarm although the actual temperature is unchanged.
 fn note_ending_alarms(client: &Client, found: &mut Findings) -> Result<(), CommandError> {
     let has_limits = || {
         client.get(ApiPath::new("coverage")).and_then(|state| state.read::<Coverage>()).is_ok_and(|state| state.limits)

@@ -31,7 +31,8 @@ type Affected = (u64, TwinId);
 pub(super) struct Summary(BTreeMap<(Effect, String), BTreeMap<String, Affected>>);
 
 impl Summary {
-    /// Adds a line. The number of distinct lines per topic, such as a property, is bounded.
+    /// Counts the twin in the line `text` of `topic`, such as a property. Beyond `CONVERGE_LINES_MAX` distinct lines
+    /// per topic, further texts share one line.
     pub(super) fn add(&mut self, effect: Effect, twin: &TwinId, topic: &str, text: String) {
         let lines = self.0.entry((effect, topic.to_owned())).or_default();
         let has_room = lines.len() < CONVERGE_LINES_MAX || lines.contains_key(&text);

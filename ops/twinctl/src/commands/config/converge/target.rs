@@ -1,4 +1,5 @@
-//! Computes the values that a folder specifies for a twin. Prices never converge.
+//! Computes the values that a folder specifies for a twin. Desired properties that hold prices are excluded from
+//! convergence.
 
 use std::collections::BTreeSet;
 

@@ -62,7 +62,7 @@ impl Twin {
     }
 }
 
-/// Visits all twins. Only the desired properties named in `desired` are fetched.
+/// Visits all twins except move placeholders. Only the desired properties named in `desired` are fetched.
 pub(super) fn each(
     client: &Client,
     desired: &[String],

@@ -77,7 +77,7 @@ pub(super) struct Difference {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Written,
-    /// The value was set by hand.
+    /// The twin's value was set by hand, and the folder's value has not changed.
     Kept,
     /// The value was set by hand, and the folder's value has changed too.
     Contested,

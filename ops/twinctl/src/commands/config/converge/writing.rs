@@ -40,7 +40,8 @@ pub(super) fn write_all(client: &Client, stage: Stage, mut writes: &[Write]) -> 
     Ok(())
 }
 
-/// The number of writes in the next batch, which is small enough to be sent before its results are read.
+/// Returns the number of writes in the next batch. A batch is small enough to be sent in full before any of its results
+/// is read.
 fn batch_length(writes: &[Write]) -> usize {
     let mut bytes = 0;
     let has_room = |write: &&Write| {
