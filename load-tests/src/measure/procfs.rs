@@ -14,7 +14,12 @@ pub(crate) fn cpu_s(pid: u32) -> anyhow::Result<f64> {
 
 /// CPU seconds that a process's children have used, running or ended.
 pub(crate) fn children_cpu_s(pid: u32) -> anyhow::Result<f64> {
-    Ok(children(pid)?.into_iter().filter_map(|child| cpu_s(child).ok()).sum::<f64>() + stat_s(pid, 13)?)
+    Ok(children(pid)?.into_iter().filter_map(|child| cpu_s(child).ok()).sum::<f64>() + ended_children_cpu_s(pid)?)
+}
+
+/// CPU seconds used by the children of a process that have ended and were waited for.
+pub(crate) fn ended_children_cpu_s(pid: u32) -> anyhow::Result<f64> {
+    stat_s(pid, 13)
 }
 
 /// The ids of a process's children. Any of them may have exited by the time this returns.

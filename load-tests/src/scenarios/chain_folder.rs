@@ -103,7 +103,7 @@ fn chain(
     // depend on heartbeats.
     command.env("HEARTBEAT_URL", format!("http://{}/", mailbox.addr));
 
-    let used_s = move || anyhow::Ok(procfs::children_cpu_s(std::process::id())? + procfs::cpu_s(node.pid())?);
+    let used_s = move || anyhow::Ok(procfs::ended_children_cpu_s(std::process::id())? + procfs::cpu_s(node.pid())?);
     Ok(move |end: &str| {
         let before_s = used_s()?;
         let begun = Instant::now();
