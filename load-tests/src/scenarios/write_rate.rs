@@ -1,9 +1,10 @@
 //! W1: durable reported updates per second.
 //!
-//! Ten gateways, each with 2,500 hot devices, report 300 B documents in a closed loop, in calls of 256 and with 1,024
-//! in flight per gateway, on a node with 100,000 registered twins. An update counts when the SDK reports its ack. Each
-//! repeat measures reports as documents (`report_all`), then as prepared properties (`update_all`), then the baselines
-//! and the peers. The same load with smaller calls gives the curve of throughput by batch size.
+//! The node has 100,000 registered twins. Ten gateways, each with 2,500 reporting devices, send 300 B documents in a
+//! closed loop, with 256 updates per call and up to 1,024 unacknowledged updates per gateway. An update counts when the
+//! SDK reports its ack. Each repeat measures reports as documents (`report_all`), then as prepared properties
+//! (`update_all`), then the baselines and the peer systems, such as Redis. The same load with smaller calls gives the
+//! curve of throughput by batch size.
 
 use anyhow::Context as _;
 

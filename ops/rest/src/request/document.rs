@@ -256,7 +256,8 @@ pub(crate) fn answer_read<T: Serialize>(
     answer_bytes(request, &document.steering_etag, render(representation)?)
 }
 
-/// Answers a read with a representation that is already rendered, honouring the request's conditions.
+/// Like [`answer_read`], for a body that is already serialized: responds with the body and its ETag, or with 304 or 412
+/// as the conditional headers require.
 pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>) -> Result<HttpResponse, HttpProblem> {
     let etag = etag(steering, &bytes);
     let outcome = read_condition(request, &etag)?;

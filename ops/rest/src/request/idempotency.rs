@@ -14,7 +14,7 @@ use twin_transports::auth::hex;
 
 use super::problem::HttpProblem;
 
-/// The header with the client's key for a write.
+/// The request header that carries a write's idempotency key.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The request header that a client sets to `true` if the outcome of its earlier attempt is unknown.
 pub(crate) const RETRY: HeaderName = HeaderName::from_static("idempotency-retry");

@@ -14,7 +14,7 @@ pub(crate) struct BackupArgs {
     /// A directory is created if missing; the backup file gets a generated name and mode 0600. On S3 the backup is one
     /// object, and the credentials and endpoint are read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and
     /// AWS_ENDPOINT_URL. Without keys, the instance metadata service is used only if AWS_EC2_METADATA_DISABLED is
-    /// false.
+    /// false, or AWS_METADATA_ENDPOINT is set.
     #[arg(value_name = "DIR|S3")]
     pub(crate) target: BackupLocation,
     /// Omit all secrets: the CA and its key, and the keys of MQTT devices and policies.

@@ -257,7 +257,7 @@ pub fn histories() -> Bytes {
     Bytes::from_static(&[EVENTS_GONE, HISTORY])
 }
 
-/// Decodes a key into the subject of its row.
+/// Decodes a key into the kind of row and the ids that the key contains.
 pub fn decode(key: &[u8]) -> Result<ClusterRowKind, KeyError> {
     match key.split_first() {
         Some((&OWN, [])) => Ok(ClusterRowKind::Cluster),

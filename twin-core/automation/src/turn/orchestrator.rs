@@ -1,4 +1,4 @@
-//! The order of work in a turn, and the twin's wake-up.
+//! Runs the steps of a turn in order, and schedules the twin's wake-up timer for its earliest deadline.
 
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;

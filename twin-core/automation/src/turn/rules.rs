@@ -193,8 +193,8 @@ impl Rules<'_> {
         })
     }
 
-    /// Evaluates a rule as of the time when the turn's report was measured. For a store rule, only the alarm is
-    /// evaluated.
+    /// Evaluates a rule as of the time when the turn's report was measured. The box starts and ends a store rule, so
+    /// for a store rule this only advances the rearm timer and applies edits of the rule to its alarm.
     fn evaluate(&mut self, turn: &mut Turn<'_, '_>, watch: &Watch<'_>, rule: &Rule, age_ms: u64) {
         let position = self.states.binary_search_by(|state| state.name.cmp(&rule.name));
         let stored = position.ok().map(|at| Progress::of(&self.states[at]));

@@ -398,7 +398,8 @@ impl TwinAutomation {
         };
 
         let declared = DeclaredTimes::of(command);
-        // A polled device counts as heard from until the declaration that ends the polling.
+        // A polled device answers polls until its availability changes, so a new availability declaration also gives
+        // the time at which the device was last heard from.
         let polling_end = declared.filter(|_| is_polled(twin)).map(|declared| declared.age_ms);
         let evidence_age_ms = twin.evidence_age_ms(command).or(polling_end);
 

@@ -47,7 +47,7 @@ pub enum LineageMismatch {
          recovered directory, or stop the old nodes first if it is meant to replace that cluster"
     )]
     Earlier {
-        /// The node that leads the old cluster.
+        /// The peer address of the old cluster's leader.
         peer: String,
     },
     /// This node was recovered from a cluster that still has enough running nodes to elect a leader.
