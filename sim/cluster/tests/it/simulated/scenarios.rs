@@ -1,13 +1,15 @@
 //! Short scenarios with scripted faults.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
 use twin_sim_cluster::{Fault, Plan, Workload, run, scenario, start_agent};
 use twin_sim_kernel::{Disk, DiskState};
 use twin_workloads::ledger::{Deadline, report, retry, set_deadline};
+
+use super::controller::within;
 
 #[twin_sim_kernel::test]
 fn a_write_survives_a_power_cut_of_the_leader() {
@@ -263,5 +265,33 @@ fn an_edit_whose_verdict_is_lost_with_the_boxs_disk_is_accepted_once() {
         world.node(0).restart();
         await_edit("accepted");
         assert_eq!(world.office.get("sites/store-1/edits")["items"].as_array().unwrap().len(), 1);
+    });
+}
+
+#[twin_sim_kernel::test]
+fn a_backlog_survives_a_reboot_after_the_box_connected_to_a_node_with_an_unset_clock() {
+    scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
+        let node = world.node(0);
+        world.office.put("twins/fridge", json!({"site": "store-1"}));
+        world.office.put("rules/warm", json!({"when": "properties.reported.temperature > 8", "alarm": {"severity": "warning"}}));
+        let temperature = || world.office.get("twins/fridge/reported")["temperature"].clone();
+
+        node.host.set_wall_clock(UNIX_EPOCH);
+        let agent = start_agent(world, "store-1", "box");
+        retry("serving", || agent.serve("fridge"));
+        let report = |value: u64| retry("the agent's API", || agent.report("fridge", &json!({"temperature": value})));
+        report(5);
+        within(world, 30, "the box is connected", || temperature() == 5);
+        node.host.set_wall_clock(SystemTime::now());
+        report(9);
+        within(world, 30, "the fridge is warm", || temperature() == 9);
+
+        node.kill();
+        report(4);
+        let the_box = *world.machines().last().unwrap();
+        the_box.cut_power();
+        the_box.restart();
+        node.restart();
+        within(world, 30, "the reading that ends the alarm is applied", || temperature() == 4);
     });
 }

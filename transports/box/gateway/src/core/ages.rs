@@ -122,7 +122,14 @@ impl MessageAges {
 
     /// Records the time that the node has sent. This maps the uptimes of all messages of this machine boot to cluster
     /// time.
+    ///
+    /// Ignores the time of a node whose clock is not set. After a reboot, this boot's messages would otherwise seem
+    /// decades old, and the node would treat them as late readings.
     pub(crate) fn set_cluster_time(&mut self, time: WallTime, now: Duration) {
+        if time.get() < PLAUSIBLE_TIME_MS_MIN {
+            return;
+        }
+
         let start_ms = time.get().saturating_sub_unsigned(self.uptime_ms(now));
         let Some(boot) = self.boots.last_mut() else { return };
         let before = boot.cluster_start.replace(WallTime::new(start_ms));
