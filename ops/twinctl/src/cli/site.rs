@@ -191,7 +191,7 @@ pub(crate) struct ReportArgs {
     /// The first day of the report in the site's local time, such as 2026-10-01. By default the report covers 90 days.
     #[arg(long, value_name = "DATE")]
     pub(crate) from: Option<String>,
-    /// The last day of the report (inclusive) in the site's local time; by default today.
+    /// The last day of the report in the site's local time, by default today. That day is included.
     #[arg(long, value_name = "DATE")]
     pub(crate) to: Option<String>,
     /// Show a time without readings as a gap only if it is longer than this; by default 30m.
