@@ -273,7 +273,10 @@ fn a_backlog_survives_a_reboot_after_the_box_connected_to_a_node_with_an_unset_c
     scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
         let node = world.node(0);
         world.office.put("twins/fridge", json!({"site": "store-1"}));
-        world.office.put("rules/warm", json!({"when": "properties.reported.temperature > 8", "alarm": {"severity": "warning"}}));
+        world.office.put(
+            "rules/warm",
+            json!({"when": "properties.reported.temperature > 8", "alarm": {"severity": "warning"}}),
+        );
         let temperature = || world.office.get("twins/fridge/reported")["temperature"].clone();
 
         node.host.set_wall_clock(UNIX_EPOCH);
