@@ -262,7 +262,7 @@ fn offline_node_is_reported() {
         json("200 OK", r#"{"sites":[]}"#),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "WRONG", "cluster", &["node n3 is not responding", "node invite --replace n3"]);
+    says(&ran, "WRONG", "cluster", &["node n3 is not responding", "node invite --replace n3 --out FILE`"]);
     says(&ran, "warn", "cluster", &["writes will stop if one more node fails"]);
 }
 

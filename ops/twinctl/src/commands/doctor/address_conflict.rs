@@ -21,7 +21,7 @@ pub(super) fn displaced(name: &str) -> (String, String) {
     let found = format!("node {name} is not responding: a node of another cluster is at its address");
     let remedy = format!(
         "the node lost its disk and was started without --join: stop it, then start it on an empty directory with --join and a token from \
-         `twinctl node invite --replace {name}`"
+         `twinctl node invite --replace {name} --out FILE`"
     );
     (found, remedy)
 }
