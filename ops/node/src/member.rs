@@ -42,7 +42,7 @@ pub enum MemberError {
     #[error(
         "{path} is missing or does not match node.key, but this data directory belongs to a node that joined a cluster; put back the \
          original file, or move the directory away and invite the node again with an empty directory (`twinctl node invite --replace \
-         NAME`)"
+         NAME --out FILE`)"
     )]
     FileLost {
         /// The path of the lost file.

@@ -72,7 +72,7 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
 
     if joined.members.iter().all(|member| member.replica != replica) {
         let why = "the active node runs a release that does not support rejoining: invite this node again with an empty data directory \
-                   (`twinctl node invite --replace`)";
+                   (`twinctl node invite --replace NAME --out FILE`)";
         return Err(JoinError::Refused(why.to_owned()).into());
     }
 

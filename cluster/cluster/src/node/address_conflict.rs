@@ -45,15 +45,15 @@ impl AddressConflict {
         match self {
             Self::Callers { .. } => {
                 "if this node lost its disk, stop it and start it on an empty directory with --join and a join token \
-                 from that cluster (`twinctl node invite --replace NAME`); if it should stay separate, give it \
-                 another --peer address"
+                 from that cluster (`twinctl node invite --replace NAME --out FILE`); if it should stay separate, \
+                 give it another --peer address"
                     .to_owned()
             }
             Self::InPlaceOf(names) => {
                 let name = names.first().map_or("NAME", String::as_str);
                 format!(
                     "that node lost its disk and was started without --join: stop it, and start it on an empty \
-                     directory with --join and a token from `twinctl node invite --replace {name}`"
+                     directory with --join and a token from `twinctl node invite --replace {name} --out FILE`"
                 )
             }
         }

@@ -105,7 +105,7 @@ impl NodeTable<'_> {
         if nodes.iter().any(|(id, row)| row.name == name && replaced.is_none_or(|(replaced, _)| replaced != id)) {
             return refuse(format!(
                 "node {name} already exists: choose another name, or replace that node if it is lost (`twinctl node \
-                 invite --replace {name}`)"
+                 invite --replace {name} --out FILE`)"
             ));
         }
         if let Some((_, row)) = replaced {

@@ -119,8 +119,8 @@ pub(super) fn check(
             ("away", _) => (
                 format!("node {name} is not responding"),
                 format!(
-                    "restart the node; if its disk is lost, run `twinctl node invite --replace {name} --out FILE` and start a new node \
-                     with that token (a node with --cluster-urls needs none); recover a cell that has lost its majority first"
+                    "restart the node; if its disk is lost, first recover any cell that has lost its majority, then run `twinctl node \
+                     invite --replace {name} --out FILE` and start a new node with that token (a node with --cluster-urls needs none)"
                 ),
             ),
             // Probe the node directly, since the active node takes a few seconds to notice a failure.
