@@ -1,14 +1,14 @@
 //! A journal frame, the unit of writing.
 //!
 //! ```text
-//! head    magic 4 | check 4 | sequence of the slot 8 | number 8 | durable 8 | opening 8 | items 4 | bytes of the body 4
-//! body    what the items say, one behind the other
-//! table   of each item: kind 1 | group 4 | index 8 | bytes 4 | check 4
-//! zeros   up to the next sector
+//! head     magic (4) | checksum (4) | `JournalFrameHeader` (4 × 8) | item count (4) | body length (4)
+//! body     the items' payloads, concatenated
+//! table    for each item: kind (1) | group (4) | index (8) | payload length (4) | checksum (4)
+//! padding  zeros, up to the next sector boundary
 //! ```
 //!
-//! Numbers are big-endian, and checksums are CRC-32 (IEEE). The head's checksum covers the rest of the head and the
-//! table. Each item's checksum covers its payload in the body.
+//! Sizes are in bytes. Numbers are big-endian, and checksums are CRC-32 (IEEE). The head's checksum covers the rest of
+//! the head and the table. Each item's checksum covers its payload in the body.
 
 use std::io;
 
