@@ -266,6 +266,19 @@ fn offline_node_is_reported() {
     says(&ran, "warn", "cluster", &["writes will stop if one more node fails"]);
 }
 
+/// The main Raft group may survive another loss, but the cells with a replica on the offline node do not.
+#[test]
+fn no_fault_tolerance_is_claimed_while_a_node_is_offline() {
+    let states = [("n1", "active"), ("n2", "standby"), ("n3", "standby"), ("n4", "away")];
+    let nodes = states.map(|(name, state)| serde_json::json!({"name": name, "state": state}));
+    let nodes = serde_json::json!({"lossesSurvived": 1, "nodes": nodes}).to_string();
+    let server = Server::start([well(), vec![json("200 OK", &nodes), json("200 OK", r#"{"sites":[]}"#)]].concat());
+
+    let ran = Operator::new().run(&server.url(), &["doctor"]);
+    says(&ran, "WRONG", "cluster", &["node n4 is not responding"]);
+    assert!(!ran.stdout.contains("tolerates the loss"), "{}", ran.stdout);
+}
+
 #[test]
 fn gateways_of_all_pages_of_sites_are_checked() {
     let page = |site: &str, next: &str| {

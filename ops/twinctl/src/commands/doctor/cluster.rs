@@ -93,6 +93,7 @@ pub(super) fn check(
     let aliases: Vec<String> = given.iter().filter(|base| advertised().all(|http| http != *base)).cloned().collect();
     let aliases = LazyCell::new(|| given_by_name(client, &aliases));
 
+    let mut has_faulty_node = false;
     let mut has_unnoticed_hang = false;
     for Node { name, state, http, disk, address_taken: is_displaced, .. } in &mut nodes {
         let state = state.as_deref().unwrap_or_default();
@@ -144,6 +145,7 @@ pub(super) fn check(
                 }
             }
         };
+        has_faulty_node = true;
         findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
 
@@ -156,9 +158,9 @@ pub(super) fn check(
     if losses_survived > 0 && has_unnoticed_hang {
         let found = "fault tolerance is unknown: a node is not responding, but the active node has not marked it as offline yet";
         findings.add(FindingSeverity::Warning, "cluster", found, "run doctor again in a few seconds")?;
-    } else if losses_survived > 0 {
+    } else if losses_survived > 0 && !has_faulty_node {
         findings.fine("cluster", &format!("{} nodes; tolerates the loss of any one", nodes.len()))?;
-    } else {
+    } else if losses_survived == 0 {
         let remedy = if nodes.len() == 2 {
             "add a third node with `twinctl node invite`"
         } else {
