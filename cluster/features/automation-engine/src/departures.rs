@@ -21,7 +21,7 @@ use twin_storage::families::RowType;
 use crate::batch::Batch;
 use crate::jobs::Leader;
 use crate::keys::{self, FAMILY};
-use crate::limits::DEPARTURES_SEARCHED_MAX;
+use crate::limits::{DEPARTURE_AHEAD_MAX, DEPARTURES_SEARCHED_MAX};
 use crate::record::RecordRow;
 
 /// The last byte of a departure's key.
@@ -60,8 +60,15 @@ impl Batch<'_> {
         .take(DEPARTURES_SEARCHED_MAX)
     }
 
+    /// Summarises a twin's departures between `at` and now.
+    ///
+    /// Skips departures that are dated in the future because a node's clock is or was wrong. Otherwise every new
+    /// reading would count as a reading from an ended tenure.
     pub(crate) fn departures_after(&self, site: &SiteId, twin: &TwinId, at: WallTime) -> Option<LaterDepartures> {
-        let later: Vec<_> = self.departures(site, twin).map(|(_, own)| own).take_while(|own| at < own.at).collect();
+        let latest = self.runtime.context.clock.wall().plus(DEPARTURE_AHEAD_MAX);
+        let past = self.departures(site, twin).map(|(_, own)| own).skip_while(|own| latest < own.at);
+        let later: Vec<_> = past.take_while(|own| at < own.at).collect();
+
         let left_place_at = later.iter().find(|own| own.leaves_place()).map(|own| own.at);
         (!later.is_empty())
             .then(|| LaterDepartures { left_place_at, has_deletion: later.iter().any(|own| own.is_deletion) })

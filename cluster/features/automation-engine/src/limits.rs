@@ -215,6 +215,10 @@ pub const REPORT_ROWS_MAX: usize = 100_000;
 /// twin has during one outage.
 pub const DEPARTURES_SEARCHED_MAX: usize = 64;
 
+/// Furthest that a departure's time may lie in the future and still be trusted. Allows for the difference between the
+/// clocks of two leaders.
+pub const DEPARTURE_AHEAD_MAX: Duration = Duration::from_secs(10);
+
 /// Maximum number of replaced devices whose points are included in a twin's series. A report has no such limit.
 pub const SWAPS_MAX: usize = 8;
 /// How long the notification feature's list of undelivered steps stays valid. The list is renewed every few seconds.

@@ -1,7 +1,7 @@
 //! Scenarios in which every spoilt chiller must be detected.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 use twin_sim_cluster::{Plan, back_up, scenario, start_chillers};
@@ -60,5 +60,21 @@ fn faults_that_leave_each_rule_looking_healthy_are_noticed() {
         chain.replace("chiller-w-store-1");
 
         chain.spoil_all(false);
+    });
+}
+
+/// The replacement is dated an hour in the future, so all of the new probe's readings seem to precede it. The
+/// workload's final check repairs the probe, and requires that it is watched.
+#[twin_sim_kernel::test]
+fn a_probe_that_is_replaced_while_the_nodes_clock_is_ahead_is_recorded_once_the_clock_is_corrected() {
+    scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
+        let chain = start_chillers(world);
+        let node = &world.node(0).host;
+        chain.set_probe("chiller-r-store-1", Probe::Dead);
+
+        node.set_wall_clock(SystemTime::now() + Duration::from_secs(3600));
+        chain.replace("chiller-r-store-1");
+        // The clock stays slightly ahead, so that readings do not arrive with an age of zero.
+        node.set_wall_clock(SystemTime::now() + Duration::from_millis(100));
     });
 }
