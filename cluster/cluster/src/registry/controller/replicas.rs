@@ -57,7 +57,9 @@ fn replace_leaving(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<St
     };
     let blocked = |why: &str| format!("cell {} cannot leave {} yet: {why}", row.name, cluster.name(from));
 
-    if !cell.is_steady() || !without(row, from).iter().all(is_current) {
+    // An offline node that has no vote yet will never get one, so its cell cannot become steady first.
+    let awaits_voters = is_current(&from) && !cell.is_steady();
+    if awaits_voters || !without(row, from).iter().all(is_current) {
         return Err(blocked("its other replicas are offline or catching up"));
     }
 

@@ -274,6 +274,18 @@ fn of_two_leaving_voters_the_offline_one_is_replaced_first() {
 }
 
 #[test]
+fn leaving_node_without_a_vote_is_replaced_only_if_it_cannot_get_one() {
+    let mut cluster = cluster(&[""; 4], &[[1, 2, 3]]);
+    cluster.nodes[2].fitness = Fitness::Leaving;
+    // A removed node still has the vote that n3 was to take over.
+    report(&mut cluster, 2).voters = [1, 2, 9].into();
+    assert!(settle(&mut cluster).unwrap_err().starts_with("cell c2 cannot leave n3 yet"));
+
+    report(&mut cluster, 2).current.remove(&3);
+    assert!(next_step(&cluster).unwrap().unwrap().text.contains("from n3, which is leaving, to n4"));
+}
+
+#[test]
 fn replicas_that_share_a_zone_move_apart_unless_that_slows_commits() {
     for (ms, expected) in [(1, [1, 2, 3]), (20, [1, 2, 4])] {
         let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "eu/a"], &[[1, 4, 2]]);

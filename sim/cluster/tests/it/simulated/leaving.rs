@@ -74,6 +74,30 @@ fn of_two_immediate_removals_from_one_cell_only_one_succeeds() {
     });
 }
 
+/// n7 takes the place of the removed n6, but dies before it becomes a voter. It is marked as leaving before the cluster
+/// notices that it is offline.
+#[twin_sim_kernel::test]
+fn a_leaving_node_that_died_before_it_became_a_voter_is_replaced() {
+    scenario(Plan::default(), |world| {
+        add_three_nodes_and_their_cell(world);
+        let spare = world.add_node("n7");
+        await_standbys(world, 7);
+
+        world.office.attempt("DELETE", "nodes/n6", Value::Null).unwrap();
+        while !items(&cells(world)[2]["nodes"]).contains(&json!("n7")) {
+            sleep(Duration::from_millis(20));
+        }
+        spare.cut_power();
+        let leaving = world.office.attempt("POST", "nodes/n7/leave", json!({})).unwrap();
+        assert!(text(&leaving["waitsFor"]).contains("high"), "{leaving}");
+
+        world.remove_node(spare);
+        assert_eq!(cells(world)[2]["replicas"], json!({"n1": "voter", "n4": "leader", "n5": "voter"}));
+        assert_eq!(world.office.get("twins/label/desired/price"), 1);
+        world.machines()[3..6].iter().for_each(|node| world.remove_node(node));
+    });
+}
+
 #[twin_sim_kernel::test]
 fn two_drained_nodes_do_not_pass_leadership_back_and_forth() {
     scenario(Plan::default(), |world| {
