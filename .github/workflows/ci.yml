@@ -18,7 +18,8 @@ jobs:
     timeout-minutes: 180
     # .ci/run installs Debian packages, so it runs as root on Debian.
     container:
-      image: rust:1.95-bookworm
+      # The oldest Rust that Cargo.toml allows.
+      image: rust:1.100-bookworm
       # The tests create network namespaces, mounts and chroots, and keep their files in /dev/shm.
       options: --privileged --init --shm-size 16g
     steps:
@@ -29,7 +30,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -39,17 +40,3 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
       - run: .ci/run all
-
-  rust-version:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    container: rust:1.95-bookworm
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - name: Compile with the oldest supported Rust
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install --profile minimal "$version"
-          cargo "+$version" check --workspace --locked

@@ -14,7 +14,7 @@ use twin_client::{ApiPath, Cause, Client, Error, Key, Options, Request};
 /// Request timeout. It is needed because a node that is being killed responds late or not at all.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of requests that may take arbitrarily long.
-const NO_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const NO_TIMEOUT: Duration = Duration::from_hours(24);
 /// Maximum time to retry while a cluster has no active node. It is long because missed heartbeats on a busy machine
 /// cause repeated elections.
 const INSIST_TIMEOUT: Duration = Duration::from_secs(300);

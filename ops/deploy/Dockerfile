@@ -5,7 +5,7 @@
 #   docker exec twinmesh twinctl doctor
 #
 # With podman or buildah, add `--format docker`: the OCI format has no HEALTHCHECK.
-ARG BUILDER=rust:1.90-slim-bookworm
+ARG BUILDER=rust:1.100-slim-bookworm
 FROM $BUILDER AS build
 WORKDIR /src
 COPY . .

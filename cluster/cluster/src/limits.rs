@@ -29,7 +29,7 @@ pub const SETTLE_AFTER_FAILURE: Duration = Duration::from_secs(600);
 /// Timeout for announcing that this node is stopping. Allows for one intercontinental round trip.
 pub const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout after which a replica move is cancelled. Copying five million twins takes about ten minutes.
-pub const REPLICA_MOVE_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+pub const REPLICA_MOVE_TIMEOUT: Duration = Duration::from_hours(3);
 /// Number of twins per further cell that automatic balancing plans for.
 pub const CELL_TWINS: u64 = 5_000_000;
 /// Number of gateways per further cell that automatic balancing plans for. Low enough that a node can lead two cells
@@ -205,7 +205,7 @@ pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub const STEP_DOWN_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time window in which elections count as recent. Long enough to reveal repeated elections, and short enough that the
 /// count drops soon after they stop.
-pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_secs(5 * 60);
+pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_mins(5);
 /// Minimum median latency of a round (batch) of log writes at which a disk can count as slow. A hundred times the
 /// latency of flash, and several times that of a busy hard disk.
 pub const SLOW_ROUND_MIN: Duration = Duration::from_millis(50);
@@ -347,10 +347,10 @@ pub const QUERY_PAGE_TWINS: usize = 256;
 pub const PAGE_GATEWAYS_MAX: usize = 4096;
 /// A device that has not applied a desired value after this time counts as late. Even radio shelf labels that sleep
 /// apply a value within minutes.
-pub const LATE_AFTER: Duration = Duration::from_secs(15 * 60);
+pub const LATE_AFTER: Duration = Duration::from_mins(15);
 /// Time for which an uncleared alarm is included in its site's counts. A day is long enough for an operator to notice
 /// the alarm.
-pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+pub const ALARM_SHOWN_FOR: Duration = Duration::from_hours(24);
 /// Throttling factor for the background count of all twins. After each read, the count sleeps for this multiple of the
 /// read's duration, so it uses at most a tenth of a core.
 pub const COUNT_PAUSE_TIMES: u32 = 9;
@@ -387,7 +387,7 @@ pub const TOKEN_KEYS_MAX: usize = 64;
 /// Maximum number of admin tokens in a cluster: enough for people and programs, plus replacement tokens.
 pub const TOKENS_MAX: usize = 256;
 /// Lifetime of a console sign-in: a working day.
-pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_secs(12 * 3600);
+pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_hours(12);
 /// Maximum number of console sign-ins per admin token: enough for a few people who share the token, with a few devices
 /// each. Beyond that, the oldest sign-in ends.
 pub const CONSOLE_TOKENS_MAX: usize = 8;
@@ -440,7 +440,7 @@ pub const NEW_SITE_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
 pub const NEARER_MARGIN: (Duration, u32) = (Duration::from_millis(10), 30);
 /// Time for which every survey must find another cell nearer by [`NEARER_MARGIN`] before the site moves. Longer than
 /// the time for which a restart leaves a cell with a leader outside the cell's zone.
-pub const NEARER_FOR: Duration = Duration::from_secs(15 * 60);
+pub const NEARER_FOR: Duration = Duration::from_mins(15);
 /// Thresholds at which a gateway is considered unable to reach its cell's leader: a number of redirects without a
 /// session in between, and the minimum time that they span. That time is longer than a failover, or the delay from a
 /// lost handshake.

@@ -46,11 +46,8 @@ impl RunnerCommand {
     ///
     /// `cargo test` builds that binary for the whole workspace. With `-p`, run `cargo build -p twin-runner` first.
     pub fn beside_test_binary() -> Self {
-        let mut directory = std::env::current_exe().unwrap_or_default();
-        directory.pop();
-        if directory.ends_with("deps") {
-            directory.pop();
-        }
-        Self::new(directory.join("twin-runner"))
+        // A test binary is PROFILE/build/PACKAGE/HASH/out/NAME, and the programs are in PROFILE.
+        let test = std::env::current_exe().unwrap_or_default();
+        Self::new(test.ancestors().nth(5).unwrap_or(&test).join("twin-runner"))
     }
 }

@@ -23,7 +23,7 @@ fn table(figures: &[MeasuredFigure]) -> String {
             (Some(target), _) => format!("{target}: MISSED"),
             _ => String::new(),
         };
-        let share = figure.share.as_ref().map(|share| format!("{} of {}", share.spread, share.of)).unwrap_or_default();
+        let share = figure.share.as_ref().map_or_default(|share| format!("{} of {}", share.spread, share.of));
         let value = format!("{} {}", value(figure), figure.unit);
         let line = format!("     {:<name_width$}  {value:<36}  {target:<20} {share}", figure.name);
         let _ = writeln!(text, "{}", line.trim_end());

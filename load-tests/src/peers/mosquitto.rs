@@ -102,7 +102,7 @@ fn put_length(out: &mut Vec<u8>, mut length: usize) {
 /// Parses CONNACK and PUBACK packets, which have four bytes each. Returns the bytes consumed and the packet count.
 fn replies(input: &[u8]) -> anyhow::Result<(usize, usize)> {
     let mut acknowledged = 0;
-    for packet in input.chunks_exact(4) {
+    for packet in input.as_chunks::<4>().0 {
         match packet {
             [0x20, 2, _, 0] | [0x40, 2, _, _] => acknowledged += 1,
             other => bail!("mosquitto answered {other:02x?}"),

@@ -78,7 +78,7 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 pub(crate) fn version(kind: PeerServiceKind, program: &Path) -> String {
     let flag = if kind == PeerServiceKind::Mosquitto { "-h" } else { "--version" };
     let output = Command::new(program).arg(flag).stdin(Stdio::null()).output();
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let text = output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     version_in(&text).unwrap_or("unknown version").to_owned()
 }
 

@@ -77,7 +77,7 @@ impl PipelinedProtocol for RedisProtocol {
 
 fn replies(input: &[u8]) -> anyhow::Result<(usize, usize)> {
     const OK: &[u8] = b"+OK\r\n";
-    let whole = input.chunks_exact(OK.len()).take_while(|reply| *reply == OK).count();
+    let whole = input.as_chunks::<{ OK.len() }>().0.iter().take_while(|reply| *reply == OK).count();
     let taken = whole * OK.len();
     let rest = &input[taken..];
     if !OK.starts_with(rest) && !rest.is_empty() {

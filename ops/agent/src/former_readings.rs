@@ -24,7 +24,7 @@ pub(crate) async fn run(agent: Arc<Agent>) {
     loop {
         sleep_until(Instant::now() + DELETIONS_EVERY).await;
         let before = std::mem::replace(&mut session, agent.gateway.session());
-        let devices = session.map(|_| agent.gateway.stranded_devices()).unwrap_or_default();
+        let devices = session.map_or_default(|_| agent.gateway.stranded_devices());
         departures.retain(|id, _| session == before && devices.contains(id));
         for id in devices {
             if let Err(error) = forward(&agent, &id, &mut departures).await {

@@ -242,11 +242,11 @@ pub(crate) const CONTENT_WAIT: Duration = Duration::from_secs(20);
 /// Largest size of the installers file, and of a line on the root unit's socket.
 pub(crate) const INSTALL_FILE_BYTES_MAX: u64 = 256 << 10;
 /// Default timeout of an installer's command: enough to flash a controller over a serial line.
-pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_mins(30);
 /// A new version of the agent must reconnect within this time, unless its installer has a `timeout`.
-pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_mins(5);
 /// Time that the root unit gets in addition to the command's timeout, to copy and verify the file.
-pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_secs(15 * 60);
+pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_mins(15);
 /// Maximum size of a content file, and therefore of a file that the root unit accepts.
 pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
 /// Number of trailing characters of a command's output that fit into a rejection, beside the exit status.

@@ -91,7 +91,7 @@ async fn follow(agent: &Agent, page: &[TwinId]) -> anyhow::Result<()> {
             },
         };
 
-        let before = twin.tracking.as_ref().map(|tracking| tracking.monitored.clone()).unwrap_or_default();
+        let before = twin.tracking.as_ref().map_or_default(|tracking| tracking.monitored.clone());
         if twin.is_monitored == is_monitored && before == values {
             continue;
         }

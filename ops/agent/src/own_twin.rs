@@ -250,10 +250,7 @@ pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
         let is_due = has_new_result || is_first_unreadable || report != last && reported_at.elapsed() >= COUNTERS_EVERY;
         if is_due && (agent.health.is_decided() || started.elapsed() >= SELF_TEST_TIMEOUT) {
             (last, reported_at) = (report.clone(), Instant::now());
-            agent.report_soon(
-                &agent.own_id,
-                ReportPatch::live(report.as_object_mut().map(std::mem::take).unwrap_or_default()),
-            );
+            agent.report_soon(&agent.own_id, ReportPatch::live(report.as_object_mut().map_or_default(std::mem::take)));
         }
     }
 }

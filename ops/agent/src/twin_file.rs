@@ -215,7 +215,7 @@ mod tests {
             assert!(file.save_maps(&maps).is_err() && file.save_maps(&maps).is_err());
             Host::MAIN.set_disk(Disk::default());
             file.save_maps(&maps).unwrap();
-            assert!(file.maps().unwrap() == maps);
+            assert_eq!(file.maps().unwrap(), maps);
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
         secret: None,
         name: options.cluster.node_name.clone().unwrap_or_else(|| NODE_NAME_DEFAULT.to_owned()),
         replica,
-        peer: options.peer.as_ref().map(PeerOptions::advertised).unwrap_or_default(),
+        peer: options.peer.as_ref().map_or_default(PeerOptions::advertised),
         http: String::new(),
         quic: String::new(),
         seals: seal.is_some(),

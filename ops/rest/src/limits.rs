@@ -314,18 +314,18 @@ pub const AUDIT_PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// Interval at which the token of a long-running request or response is checked again.
 pub const ADMISSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest lifetime of a token that expires.
-pub const TOKEN_LIFE_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
+pub const TOKEN_LIFE_MAX: Duration = Duration::from_hours(10 * 366 * 24);
 
 /// Default time for which a gateway's old credentials stay valid beside the new ones.
-pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_secs(86_400);
+pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_hours(24);
 /// Longest time for which a gateway's old credentials stay valid beside the new ones: a year.
-pub const KEY_OVERLAP_MAX: Duration = Duration::from_secs(366 * 86_400);
+pub const KEY_OVERLAP_MAX: Duration = Duration::from_hours(366 * 24);
 /// Maximum number of boxes that one invitation may enrol: ten for each of 10,000 sites.
 pub const BOX_INVITATION_COUNT_MAX: u32 = 100_000;
 /// Default lifetime of an invitation for boxes: the time from building an image to its last installation.
-pub const BOX_INVITATION_LIFE_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
+pub const BOX_INVITATION_LIFE_DEFAULT: Duration = Duration::from_hours(90 * 24);
 /// Longest lifetime of an invitation for boxes: ten years, the same as a token's.
-pub const BOX_INVITATION_LIFE_MAX: Duration = Duration::from_secs(316_224_000);
+pub const BOX_INVITATION_LIFE_MAX: Duration = Duration::from_hours(10 * 366 * 24);
 /// Default number of ids on a page of a site's device list.
 pub const DEVICES_PAGE_DEFAULT: u64 = 1_000;
 /// Maximum number of ids on a page of a site's device list.
@@ -394,7 +394,7 @@ pub const BACKUP_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Maximum time that the devices in a change's wave are given to respond. A device that has been silent for a month is
 /// not worth waiting for.
-pub const CHANGE_SETTLE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const CHANGE_SETTLE_MAX: Duration = Duration::from_hours(30 * 24);
 /// Maximum length of a change's condition, in characters. The condition is embedded in a query, which is limited to
 /// 8,192 characters.
 pub const CHANGE_WHERE_CHARACTERS_MAX: usize = 8000;
@@ -413,7 +413,7 @@ pub const LIST_FILES_MAX: usize = 2;
 pub const LIST_FILE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest `maxExecutionTimeInSeconds` of an Azure job. Larger values are clamped, since programs send huge numbers for
 /// "no limit".
-pub const JOB_EXECUTION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub const JOB_EXECUTION_MAX: Duration = Duration::from_hours(365 * 24);
 /// Maximum number of errors that are reported individually for a change's list. The total still counts every error.
 pub const CHANGE_FAULTS_SHOWN_MAX: usize = 100;
 

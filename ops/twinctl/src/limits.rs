@@ -158,7 +158,7 @@ pub(crate) const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// close the connection before its response is read.
 pub(crate) const LIST_FILE_BYTES_MAX: u64 = 128 << 20;
 /// Longest wait for a node to check a price list: millions of lines take minutes on a small machine.
-pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(900);
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Maximum size of a file in a configuration folder. A table of 100,000 boxes fits.
 pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;

@@ -40,7 +40,7 @@ pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
         status => {
             let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
             let said: serde_json::Value = body.read_json().unwrap_or_default();
-            let why = said["detail"].as_str().map(|why| format!(": {why}")).unwrap_or_default();
+            let why = said["detail"].as_str().map_or_default(|why| format!(": {why}"));
             bail!("the node is not ready ({status} at {url}){why}")
         }
     }

@@ -19,3 +19,5 @@ mod supervisor;
 
 pub use program::{main, node_options};
 pub use serve::ready_event;
+#[cfg(feature = "default")]
+use twin_workspace_features as _;

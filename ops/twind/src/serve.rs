@@ -191,10 +191,10 @@ async fn serve(options: NodeOptions, stop: &mut StopSignals, supervisor: &System
 }
 
 /// Reloads the certificate files on each SIGHUP. If they are invalid, logs an error and keeps the current certificates.
-async fn reload_on_hangup(hangup: &mut Signal, node: &Node) -> std::convert::Infallible {
+async fn reload_on_hangup(hangup: &mut Signal, node: &Node) -> ! {
     loop {
         if hangup.recv().await.is_none() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         match node.reload_certificates("signal").await {
             Ok(now) => tracing::info!(

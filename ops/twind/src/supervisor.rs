@@ -37,7 +37,7 @@ impl SystemdNotifier {
 
     /// Extends systemd's start timeout for as long as this future is polled. A node that replays a long log or waits
     /// for disk space is not stuck, and a restart would repeat all its work. Never returns.
-    pub(crate) async fn starting(&self) -> std::convert::Infallible {
+    pub(crate) async fn starting(&self) -> ! {
         // A normal start finishes before the first tick.
         let first = tokio::time::Instant::now() + START_PING;
         let mut tick = tokio::time::interval_at(first, START_PING);
@@ -49,8 +49,8 @@ impl SystemdNotifier {
     }
 
     /// Pings the watchdog with the status `what` while the node is not serving, as during a rejoin. Never returns.
-    pub(crate) async fn waiting(&self, what: &str) -> std::convert::Infallible {
-        let Some(every) = self.ping_every.filter(|every| !every.is_zero()) else { return std::future::pending().await };
+    pub(crate) async fn waiting(&self, what: &str) -> ! {
+        let Some(every) = self.ping_every.filter(|every| !every.is_zero()) else { std::future::pending::<!>().await };
         let mut tick = tokio::time::interval(every);
         loop {
             tick.tick().await;
@@ -68,7 +68,7 @@ impl SystemdNotifier {
     ///
     /// Pings continue while a commit waits for disk space, since a restart would not free any space.
     pub(crate) async fn watch(&self, node: &Node) {
-        let Some(every) = self.ping_every.filter(|every| !every.is_zero()) else { return std::future::pending().await };
+        let Some(every) = self.ping_every.filter(|every| !every.is_zero()) else { std::future::pending::<!>().await };
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

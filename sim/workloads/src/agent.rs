@@ -22,7 +22,7 @@ impl Agent {
     /// `Idempotency-Key`.
     pub fn send(&self, request: &str, body: Option<&Value>, key: Option<&str>) -> anyhow::Result<Response> {
         let stream = unix(&self.socket, REQUEST_TIMEOUT).with_context(|| self.socket.display().to_string())?;
-        let mut message = Request::new(request).body(body.map(Value::to_string).unwrap_or_default());
+        let mut message = Request::new(request).body(body.map_or_default(Value::to_string));
         if let Some(key) = key {
             message = message.header("Idempotency-Key", key);
         }

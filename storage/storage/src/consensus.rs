@@ -79,7 +79,7 @@ pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 /// An entry of a group's log.
 pub type Entry = alias::EntryOf<TypeConfig>;
 /// An entry's payload: blank, an `EntryData`, or a membership configuration.
-pub type EntryPayload = openraft::EntryPayload<EntryData, ReplicaId, Peer>;
+pub type EntryPayload = openraft::EntryPayload<EntryData, Membership>;
 /// A membership and the log id of the entry that introduced it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// The replicas of a group.

@@ -117,7 +117,7 @@ impl StorageBackend for ChecksummedFile {
             self.file.read(page_at(pages.start), piece)?;
             let (group, at) = group_of(pages.start);
             let sums = self.sums.of(&*self.file, group)?;
-            for (at, bytes) in (at..).zip(piece.chunks_exact(PAGE_BYTES as usize)) {
+            for (at, bytes) in (at..).zip(piece.as_chunks::<{ PAGE_BYTES as usize }>().0) {
                 if crc32fast::hash(bytes) != sums.get(at) {
                     return Err(self.damaged(|| ChecksumMismatch::of(&*self.file, group, at, &sums)));
                 }
@@ -152,7 +152,7 @@ impl StorageBackend for ChecksummedFile {
             self.file.write(page_at(pages.start), piece)?;
             let (group, at) = group_of(pages.start);
             let sums = self.sums.of(&*self.file, group)?;
-            for (at, bytes) in (at..).zip(piece.chunks_exact(PAGE_BYTES as usize)) {
+            for (at, bytes) in (at..).zip(piece.as_chunks::<{ PAGE_BYTES as usize }>().0) {
                 sums.set(at, crc32fast::hash(bytes));
             }
         }

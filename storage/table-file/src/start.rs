@@ -9,7 +9,7 @@ use crate::rows::{RowError, RowProblem};
 use crate::text::TableText;
 
 /// The candidate column separators. On a tie, the first wins.
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// The position at which rows begin in a text, and their column separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

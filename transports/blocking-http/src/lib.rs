@@ -7,7 +7,6 @@
 //! hyper through `twin-http`, since ureq would need a thread for each open stream.
 
 use std::io::{self, Read as _};
-use std::sync::Arc;
 
 use ureq::config::ConfigBuilder;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsConfigBuilder, parse_pem};
@@ -17,7 +16,7 @@ use ureq::{Agent, Body};
 /// Returns a configuration builder for a client that returns a response for every HTTP status, including error
 /// statuses.
 pub fn config(tls: TlsConfigBuilder) -> ConfigBuilder<AgentScope> {
-    let tls = tls.unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = tls.unversioned_rustls_crypto_provider(twin_tls_client::crypto_provider());
     Agent::config_builder().tls_config(tls.build()).http_status_as_error(false).max_redirects(0).proxy(None)
 }
 

@@ -107,7 +107,7 @@ impl fmt::Display for Problem {
             write!(f, " {}", printable(title))?;
         }
         if let Some(code) = &self.code {
-            let rule = self.rule.as_ref().map(|rule| format!(": {}", printable(rule))).unwrap_or_default();
+            let rule = self.rule.as_ref().map_or_default(|rule| format!(": {}", printable(rule)));
             write!(f, " [{}{rule}]", printable(code))?;
         }
         if let Some(detail) = &self.detail {

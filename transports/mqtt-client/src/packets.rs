@@ -192,7 +192,7 @@ fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
         v5::PacketType::Unsuback => Ok(Incoming::Other),
         v5::PacketType::Disconnect => {
             let v5::Disconnect { reason_code, properties } = v5::Disconnect::decode(body, &mut 0, header)?;
-            let reason = properties.reason_string.map(|reason| format!(": {reason}")).unwrap_or_default();
+            let reason = properties.reason_string.map_or_default(|reason| format!(": {reason}"));
             Err(Error::Disconnected(format!("{reason_code:?}{reason}")))
         }
         v5::PacketType::Pingresp => Ok(Incoming::Pong),

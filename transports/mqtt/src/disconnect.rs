@@ -106,7 +106,7 @@ mod tests {
         let busy_for = AtomicU8::new(2);
         let backend = ScriptedBackend(move |command| {
             asked.send(command).unwrap();
-            let is_busy = busy_for.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            let is_busy = busy_for.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
             if is_busy {
                 Err(Refusal::Busy { what: String::new(), retry_after_ms: 50 })
             } else {

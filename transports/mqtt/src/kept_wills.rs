@@ -102,7 +102,7 @@ async fn publish_when_due<B: SessionBackend>(server: &MqttServerState<B>) {
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
             match server.options.nodes.wills_left().await {
                 Ok(left) => {
-                    let before = wills.take().map(|wills| wills.waiting).unwrap_or_default();
+                    let before = wills.take().map_or_default(|wills| wills.waiting);
                     wills = Some(InheritedWills { lead, waiting: schedule(left, &before, now) });
                 }
                 Err(refusal) => tracing::debug!(%refusal, "failed to load stored MQTT will messages"),
@@ -208,6 +208,6 @@ mod tests {
     fn long_keep_alive_delays_the_will() {
         let (device, will, owner) = left("sleeps", 1, 7);
         let wills = vec![(device, Will { silence_ms: 1_800_000, ..will }, owner)];
-        assert_eq!(schedule(wills, &[], Duration::ZERO)[0].due_at, Duration::from_secs(1800));
+        assert_eq!(schedule(wills, &[], Duration::ZERO)[0].due_at, Duration::from_mins(30));
     }
 }

@@ -88,10 +88,10 @@ pub const FILTERS_MAX: usize = 8;
 /// session expiry interval. Matches AWS's default.
 pub const CLIENT_SESSION_LIFE: Duration = Duration::from_secs(3600);
 /// Maximum session expiry interval that an AWS client may request with MQTT 5. Matches AWS's limit.
-pub const CLIENT_SESSION_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const CLIENT_SESSION_LIFE_MAX: Duration = Duration::from_hours(7 * 24);
 /// Interval at which a connected AWS client's session is renewed. The stored expiry time has this much margin, so
 /// nothing needs to be written when the connection breaks.
-pub const CLIENT_SESSION_RENEW_INTERVAL: Duration = Duration::from_secs(15 * 60);
+pub const CLIENT_SESSION_RENEW_INTERVAL: Duration = Duration::from_mins(15);
 /// Interval at which expired sessions of AWS clients are deleted.
 pub const CLIENT_SESSION_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum length of a client id that can have a persistent session. Matches AWS's limit for all client ids.

@@ -197,7 +197,7 @@ pub(crate) fn login(
             "the device must authenticate with its certificate; its key is no longer accepted".to_owned(),
         ));
     } else {
-        let mut keys = known.keys.as_ref().map(|master| master.accepted_keys_of(&device, proof)).unwrap_or_default();
+        let mut keys = known.keys.as_ref().map_or_default(|master| master.accepted_keys_of(&device, proof));
         key = keys.iter().find(|key| check(key).is_ok()).cloned();
         if matches!(proof, AuthenticationMethod::Keys(_)) {
             group = key.clone().map(GroupEvidence::Key);

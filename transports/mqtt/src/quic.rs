@@ -105,7 +105,7 @@ impl<B: SessionBackend> MqttServerState<B> {
     fn quic_client(&self, connection: &Connection, addr: SocketAddr) -> TlsClient {
         let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
         let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
-        let (alpn, server_name) = agreed.map(|agreed| (agreed.protocol, agreed.server_name)).unwrap_or_default();
+        let (alpn, server_name) = agreed.map_or_default(|agreed| (agreed.protocol, agreed.server_name));
         self.tls_client(addr, &chain.unwrap_or_default(), alpn, server_name)
     }
 }

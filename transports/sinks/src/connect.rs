@@ -87,7 +87,7 @@ impl Route {
         let endpoint = &self.endpoint;
         let tcp = self.connect_tcp().await.map_err(|cause| {
             let proxy = self.proxy.as_ref().and_then(|proxy| proxy.uri().authority());
-            let through = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+            let through = proxy.map_or_default(|proxy| format!(" through the proxy {proxy}"));
             SendError::connection(&format!("cannot connect to {endpoint}{through}"), root_cause(&*cause))
         })?;
         if endpoint.is_tls() { self.start_tls(Box::new(tcp)).await } else { Ok(Box::new(tcp)) }

@@ -31,7 +31,7 @@ pub const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Maximum size of a file of trusted CA certificates. Debian's CA bundle is 220 KiB.
 pub const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How long a webhook's previous secret is still used for signing after a rotation, as Standard Webhooks suggests.
-pub const SECRET_OVERLAP: Duration = Duration::from_secs(24 * 3600);
+pub const SECRET_OVERLAP: Duration = Duration::from_hours(24);
 /// Maximum number of previous secrets that are still used for signing. Each adds 48 bytes to a request.
 pub const FORMER_SECRETS_MAX: usize = 3;
 /// Maximum number of lines in a request to InfluxDB, which recommends about 5,000.
@@ -40,9 +40,9 @@ pub const INFLUX_BATCH: usize = 4096;
 pub const ALERTS_BATCH: usize = 64;
 /// How long the alert for an open alarm keeps firing in Alertmanager unless it is resent. Longer than a node's restart
 /// and the maximum retry backoff.
-pub const ALERT_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub const ALERT_LIFETIME: Duration = Duration::from_mins(15);
 /// How long a test alert or a gap alert fires. Matches Alertmanager's default.
-pub const NOTICE_LIFETIME: Duration = Duration::from_secs(5 * 60);
+pub const NOTICE_LIFETIME: Duration = Duration::from_mins(5);
 /// Maximum tolerated lag of Alertmanager's clock, in milliseconds. Alertmanager does not resolve a firing alert whose
 /// end time is still in the future by its clock.
 pub const ALERT_CLOCK_SKEW_MS: u64 = 10_000;
@@ -61,14 +61,14 @@ pub const SUBJECT_CHARS_MAX: usize = 200;
 pub const SMTP_GREETING_BYTES_MAX: u64 = 16 * 1024;
 
 /// Timeout for the server's greeting and for the reply to a command (RFC 5321, 4.5.3.2).
-pub const SMTP_COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub const SMTP_COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Timeout for the reply to DATA (RFC 5321, 4.5.3.2).
-pub const SMTP_DATA_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+pub const SMTP_DATA_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Timeout for a message's content (RFC 5321, 4.5.3.2): three minutes to write it, and ten for the server to confirm
 /// it.
-pub const SMTP_CONTENT_TIMEOUT: Duration = Duration::from_secs(13 * 60);
+pub const SMTP_CONTENT_TIMEOUT: Duration = Duration::from_mins(13);
 
 /// Maximum number of concurrent SMTP connections per node for notifications, not counting stalled attempts (see
 /// `MAIL_STALL`). Microsoft 365 allows three connections per mailbox.
@@ -95,18 +95,18 @@ pub const MAIL_SILENCE_SHOWN: Duration = Duration::from_secs(60);
 pub const SERVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
 /// Initial and maximum backoff after a 4xx reply for a recipient. Greylisting usually lasts up to five minutes.
-pub const DEFERRED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(5 * 60));
+pub const DEFERRED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_mins(5));
 
 /// Initial and maximum backoff after a 5xx reply to a recipient or to the login. These values allow four login attempts
 /// in ten minutes; fail2ban bans a client after five.
-pub const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(15 * 60));
+pub const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_mins(15));
 
 /// How long an address's failures are remembered after its last failed attempt.
-pub const ADDRESS_MEMORY: Duration = Duration::from_secs(24 * 3600);
+pub const ADDRESS_MEMORY: Duration = Duration::from_hours(24);
 
 /// Maximum length of an OAuth access token, chosen so that the AUTH command stays within RFC 4954's limit of 12,288
 /// bytes.
 pub const ACCESS_TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// How long before its expiry an access token is refreshed.
-pub const ACCESS_TOKEN_MARGIN: Duration = Duration::from_secs(5 * 60);
+pub const ACCESS_TOKEN_MARGIN: Duration = Duration::from_mins(5);

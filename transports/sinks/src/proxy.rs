@@ -28,7 +28,7 @@ pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Re
     if is_exempt(&receiver, endpoint.port(), &read("NO_PROXY").unwrap_or_default()) {
         return Ok(None);
     }
-    let proxy = Matcher::builder().all(proxy).build().intercept(&receiver);
+    let proxy = Matcher::builder().all(proxy).build_lossy().intercept(&receiver);
     // Do not quote the variable's value, which may contain a password.
     let unusable = || format!("{variable} on this node must be http://[USER:PASSWORD@]HOST:PORT");
     proxy.filter(|proxy| proxy.uri().scheme_str() == Some("http")).map(Some).ok_or_else(unusable)
@@ -40,7 +40,7 @@ fn is_exempt(receiver: &Uri, port: u16, list: &str) -> bool {
     list.split([',', ' ']).any(|entry| {
         let host = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry);
         let host = host.trim_start_matches('*').trim_matches(['[', ']']);
-        entry == "*" || Matcher::builder().all("proxy").no(host).build().intercept(receiver).is_none()
+        entry == "*" || Matcher::builder().all("proxy").no(host).build_lossy().intercept(receiver).is_none()
     })
 }
 

@@ -35,7 +35,11 @@ impl Server {
     async fn start(status: u16, body: &str) -> Arc<Self> {
         let own = rcgen::generate_simple_self_signed(["ops.example".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+        let config = ServerConfig::builder_with_provider(twin_tls_client::crypto_provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![own.cert.der().clone()], key);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Arc::new(Self {
             addr: listener.local_addr().unwrap(),

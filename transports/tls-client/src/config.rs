@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -39,7 +38,7 @@ impl Identity {
         let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(NO_CERTIFICATE)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| "needs a private key in PEM format, without a passphrase")?;
-        let key = default_provider().key_provider.load_private_key(key);
+        let key = crate::crypto_provider().key_provider.load_private_key(key);
         let certified = CertifiedKey::new(chain, key.map_err(|_| "needs an RSA, ECDSA or Ed25519 key")?);
         // Fail only on a definite key mismatch, and leave other errors to the server: rustls cannot parse the X.509 v1
         // certificates that `openssl x509 -req` writes.
@@ -53,7 +52,7 @@ impl Identity {
 /// Builds a client configuration for TLS 1.2 and 1.3. `identity` is presented to servers that request a client
 /// certificate.
 pub fn client_config(trusted: Trusted, identity: Option<Identity>) -> Arc<ClientConfig> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ClientConfig::builder_with_provider(crate::crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().expect("ring supports the default versions");
     let builder = builder.dangerous().with_custom_certificate_verifier(trusted.0);
     Arc::new(match identity {

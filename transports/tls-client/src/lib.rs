@@ -4,7 +4,9 @@
 //! by a trusted certificate. Verification cannot be turned off.
 
 mod config;
+mod provider;
 mod verifier;
 
 pub use config::{Identity, Trusted, client_config};
+pub use provider::crypto_provider;
 pub use verifier::explain;

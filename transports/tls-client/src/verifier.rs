@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -22,7 +21,7 @@ pub(crate) struct Verifier {
 impl Verifier {
     /// Creates a verifier. Returns `None` if `roots` is empty.
     pub(crate) fn new(roots: RootCertStore, trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
-        let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into());
+        let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), crate::crypto_provider());
         Some(Self { chains: chains.build().ok()?, trusted })
     }
 }
@@ -117,7 +116,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(trusted.clone()).unwrap();
         let verifier = Verifier::new(roots, vec![trusted.clone()]).unwrap();
-        let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
+        let now = UnixTime::since_unix_epoch(std::time::Duration::from_hours(500_000));
         let verified = verifier.verify_server_cert(shown, &[], &"tsdb".try_into().unwrap(), &[], now);
         verified.map(drop).map_err(|error| explain(&io::Error::other(error), "ca"))
     }

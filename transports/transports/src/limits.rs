@@ -212,7 +212,7 @@ pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time that the peer may be silent before it is pinged, while this side keeps sending messages that need no
 /// answer. A proxied gateway sends such messages while its proxy reports a working link to the node, so the ping only
 /// has to detect faults that nothing else reveals.
-pub const OPEN_PATH_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
+pub const OPEN_PATH_SILENCE_MAX: Duration = Duration::from_mins(5);
 /// Interval at which the node checks its QUIC connections for incoming traffic. A silent connection may be closed up to
 /// this much earlier than [`LINK_SILENCE_MAX`].
 pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -276,7 +276,7 @@ pub const ATTACH_QUOTA_DELAY: Duration = Duration::from_millis(500);
 pub const ATTACH_QUOTA_DELAYS_MAX: usize = 20;
 /// How long the node remembers an address that refused its certificate. A gateway retries at least every half minute,
 /// which renews the entry.
-pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
+pub const DISTRUST_REMEMBERED: Duration = Duration::from_mins(5);
 /// Maximum number of remembered addresses that refused the node's certificate.
 pub const DISTRUSTING_MAX: usize = 1024;
 /// Listen backlog of the TCP socket: many times the number of a store's gateways, which reconnect together.

@@ -26,7 +26,6 @@ use rcgen::{
 use ring::digest::{Context, SHA256};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
@@ -35,6 +34,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use twin_core::numbers::WallTime;
+use twin_tls_client::crypto_provider;
 
 pub use self::ca::{CaFiles, CaOptions, MissingCaPolicy, OwnCaRecord};
 use self::ca::{ForeignCaPolicy, ca_params, open_ca, read_ca, read_if_there};
@@ -61,6 +61,7 @@ pub const CA_FILE: &str = "ca.pem";
 pub const CA_KEY_FILE: &str = "ca.key";
 
 /// The fixed time at which a gateway verifies certificates: 2026-01-01T00:00:00Z.
+#[expect(clippy::duration_suboptimal_units, reason = "a Unix time")]
 const VERIFIED_AS_OF: Duration = Duration::from_secs(1_767_225_600);
 
 /// A node's CA and certificates. Gateways see a certificate issued by that CA. REST clients see the same certificate,
@@ -127,7 +128,7 @@ impl NodeCertificates {
 
     /// Serves the certificate in these files to REST clients and MQTT devices.
     pub fn with_rest_files(self, files: CertificateFiles) -> Result<Self, TlsError> {
-        let loaded = files.load(&provider())?;
+        let loaded = files.load(&crypto_provider())?;
         // An expired or not yet valid certificate only causes a warning: gateways do not see this certificate, so it
         // must not prevent the node from serving them.
         if let Err(TlsError::Pair { path, message }) = files.check_dates(&loaded, UnixTime::now()) {
@@ -147,7 +148,7 @@ impl NodeCertificates {
         // Load the REST certificate before the CA. Opening a changed CA immediately records it as the directory's own
         // CA, so a bad REST certificate must fail the reload first.
         let load = |files: &CertificateFiles| {
-            let loaded = files.load(&provider())?;
+            let loaded = files.load(&crypto_provider())?;
             files.check_dates(&loaded, UnixTime::now()).map(|()| loaded)
         };
         let rest = self.rest.as_ref().map(|(files, _)| load(files)).transpose()?;
@@ -230,7 +231,7 @@ impl NodeCertificates {
     /// **Invariant:** a client proves on every connection that it holds its certificate's key. Without tickets there is
     /// no resumption and no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = provider();
+        let provider = crypto_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -258,7 +259,7 @@ impl NodeCertificates {
     /// SDKs support nothing newer. A client certificate is optional, but always requested, since AWS's SDKs abort the
     /// handshake otherwise. Sessions are not resumed.
     pub fn mqtt_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = provider();
+        let provider = crypto_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13, &TLS12])?
@@ -274,12 +275,12 @@ impl NodeCertificates {
 impl CertificateFiles {
     /// Builds the TLS configuration of the REST API for a node that has no CA yet.
     pub fn https_server_config(&self) -> Result<ServerConfig, TlsError> {
-        https_server_config(SwappableCertificate::new(self.load(&provider())?))
+        https_server_config(SwappableCertificate::new(self.load(&crypto_provider())?))
     }
 }
 
 fn https_server_config(certificate: Arc<SwappableCertificate>) -> Result<ServerConfig, TlsError> {
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_no_client_auth()
         .with_cert_resolver(certificate);
@@ -294,6 +295,11 @@ fn digest_of(ca_key: &KeyPair, ca_pem: &str) -> Vec<u8> {
     context.finish().as_ref().to_vec()
 }
 
+/// Generates a P-256 key. rcgen's default is P-384, which small devices may lack, and which slows every handshake.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// Generates a key, and issues a server certificate for it.
 fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<CertifiedKey, TlsError> {
     let issuer = Issuer::new(ca_params(), ca_key);
@@ -305,10 +311,10 @@ fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<C
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let certificate = params.signed_by(&key, &issuer)?;
     let der = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    Ok(CertifiedKey::from_der(vec![certificate.der().clone()], der, &provider())?)
+    Ok(CertifiedKey::from_der(vec![certificate.der().clone()], der, &crypto_provider())?)
 }
 
 /// Checks that a gateway with this CA certificate would trust the node's certificate. A single corrupt character in the
@@ -316,7 +322,7 @@ fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<C
 fn check_trusted(shown: &CertifiedKey, ca_pem: &str, path: &Path) -> Result<(), TlsError> {
     let believed = || {
         let roots = Arc::new(roots_of(ca_pem)?);
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider()).build();
         let verifier = verifier.map_err(|error| TlsError::Pem { message: error.to_string() })?;
         // `issue` adds the name `localhost` to every certificate.
         let name = ServerName::try_from("localhost").map_err(|error| TlsError::Pem { message: error.to_string() })?;
@@ -350,7 +356,7 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, TlsError> {
 /// Builds the TLS configuration of a gateway that presents the certificate `shown`, if any. That certificate's dates
 /// are not checked.
 pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
-    let config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
+    let config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots_of(ca_pem)?);
     let mut config = match shown {
@@ -364,11 +370,7 @@ pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Resu
 
 /// Pairs a gateway's certificate with its key, and fails if they do not match.
 pub(crate) fn certified(certificate: &ClientCertificate) -> Result<CertifiedKey, TlsError> {
-    Ok(CertifiedKey::from_der(certificate.chain(), certificate.key(), &provider())?)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Ok(CertifiedKey::from_der(certificate.chain(), certificate.key(), &crypto_provider())?)
 }
 
 #[derive(Debug)]
@@ -389,4 +391,17 @@ fn named(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common_name);
     name
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::SignatureScheme;
+
+    use super::*;
+
+    #[test]
+    fn server_certificate_serves_a_client_that_knows_only_p256() {
+        let issued = issue(generate_key().unwrap(), SERVER_NAME, &[]).unwrap();
+        assert!(issued.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]).is_some());
+    }
 }

@@ -105,7 +105,7 @@ pub const READING_BYTES_MAX: usize = 200;
 pub const READING_TIME_MIN: WallTime = WallTime::new(978_307_200_000);
 /// Furthest that a reading's time may lie in the future. Allows for clock drift, but not for a local time that is
 /// mislabelled as UTC.
-pub const READING_AHEAD_MAX: Duration = Duration::from_secs(10 * 60);
+pub const READING_AHEAD_MAX: Duration = Duration::from_mins(10);
 /// Longest topic template of an MQTT sink.
 pub const TOPIC_BYTES_MAX: usize = 256;
 /// Largest event payload in a sink's item. A larger payload is omitted and marked as cut.

@@ -132,7 +132,7 @@ pub const IDEMPOTENCY_KEYS_MAX: usize = 8;
 pub const CALL_ANSWER_KEPT_BYTES_MAX: usize = 1024;
 /// Minimum retention of an idempotency key, by the owner's monotonic clock. Longer than a client keeps retrying while
 /// nodes restart, and short enough that a twin rarely gets eight changes within it.
-pub const IDEMPOTENCY_KEPT_MIN: Duration = Duration::from_secs(5 * 60);
+pub const IDEMPOTENCY_KEPT_MIN: Duration = Duration::from_mins(5);
 
 /// Default memory budget of a node's grains, in bytes: enough for about 100,000 twins.
 pub const GRAIN_BYTES_MAX: u64 = 160 * 1024 * 1024;

@@ -68,7 +68,7 @@ impl fmt::Display for RowKind {
 }
 
 /// After-images of a twin's rows; `None` deletes the row. One image is stored inline, since a report changes one row.
-pub type RowImages = SmallVec<[(RowKind, Option<Bytes>); 1]>;
+pub type RowImages = SmallVec<(RowKind, Option<Bytes>), 1>;
 
 /// A set of row kinds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -317,7 +317,7 @@ fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String
     if path.is_root() {
         return Err("convergence applies to a single property, as in convergence./price".to_owned());
     }
-    let name = path.keys().last().map(ToString::to_string).unwrap_or_default();
+    let name = path.keys().last().map_or_default(ToString::to_string);
     Ok((TwinField::Convergence(path), name))
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Operand {
 pub(crate) struct FieldCache<'a, R> {
     record: &'a R,
     fields: &'a [TwinField],
-    read: SmallVec<[CachedField<'a>; 8]>,
+    read: SmallVec<CachedField<'a>, 8>,
 }
 
 /// A field's entry in the cache.
@@ -39,7 +39,7 @@ enum CachedField<'a> {
 
 impl<'a, R: FieldSource> FieldCache<'a, R> {
     pub(crate) fn new(record: &'a R, fields: &'a [TwinField]) -> Self {
-        Self { record, fields, read: SmallVec::from_elem(CachedField::Unread, fields.len()) }
+        Self { record, fields, read: std::iter::repeat_n(CachedField::Unread, fields.len()).collect() }
     }
 
     /// A field's value as a scalar; `None` if it is missing.

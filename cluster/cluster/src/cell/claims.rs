@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use parking_lot::RecursiveRwLock;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use twin_consensus::LeaderEpoch;
@@ -43,7 +43,7 @@ use crate::node::{ClaimResults, member_request};
 use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
 
 /// The twin ids for which the first cell's leader is currently granting claims.
-pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
+pub(crate) type IdsBeingGranted = RecursiveRwLock<HashSet<TwinId>>;
 
 /// The site in which a command may create its twin; `None` if it cannot create one.
 fn creation_site(command: &TwinCommand) -> Option<SiteId> {
@@ -139,7 +139,7 @@ impl CellHandle {
 
         // The lock is held until the grain has the command. It is taken recursively, because a reply may run inline and
         // submit another command.
-        let granting = self.node.granting.read_recursive();
+        let granting = self.node.granting.read();
         let refusal = if granting.contains(twin) {
             is_being_granted(twin)
         } else if registry.has_further_cells() {
@@ -165,7 +165,7 @@ impl CellHandle {
         if self.id == FIRST_CELL {
             let makes = batch.iter().any(|submission| may_create_twin(&submission.command));
             // As in `dispatch`, the lock keeps new grants from starting until the grains have the commands.
-            let granting = makes.then(|| self.node.granting.read_recursive());
+            let granting = makes.then(|| self.node.granting.read());
             if granting.as_ref().is_none_or(|granting| granting.is_empty()) && !self.node.registry.has_further_cells() {
                 return self.store.submit_all(batch);
             }
@@ -306,7 +306,7 @@ impl CellHandle {
         let submitted = if !is_for_it {
             Some(submitted)
         } else if self.id == FIRST_CELL {
-            let granting = self.node.granting.read_recursive();
+            let granting = self.node.granting.read();
             let current = self.node.registry.claim(twin).ok().flatten();
             if claim_rules::first_may_use_grant(claim, current.as_ref(), granting.contains(twin)) {
                 return self.submit_to_grain(twin, submitted);

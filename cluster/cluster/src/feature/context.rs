@@ -234,7 +234,7 @@ impl FeatureContext {
     /// I/O.
     pub fn histories(&self, twins: &[TwinId]) -> Result<Vec<History>, Refusal> {
         let found = read_histories(self.reader(), twins.iter())?.into_iter();
-        Ok(found.map(|found| found.map(|(_, history)| history).unwrap_or_default()).collect())
+        Ok(found.map(|found| found.map_or_default(|(_, history)| history)).collect())
     }
 
     /// Whether the device is connected through this gateway.

@@ -11,7 +11,7 @@ use super::handle::NodeHandle;
 impl NodeHandle {
     /// The Raft groups that have files on this node, whether running or not.
     pub fn stored_groups(&self) -> Vec<CellId> {
-        self.storage.lock().as_ref().map(Storage::groups).unwrap_or_default()
+        self.storage.lock().as_ref().map_or_default(Storage::groups)
     }
 
     /// Stops this node's replica of a group, and deletes its rows and its log.

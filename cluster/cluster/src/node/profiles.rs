@@ -74,7 +74,7 @@ impl NodeHandle {
     /// Collects the profiles of this node and of the other nodes that respond.
     #[boxed_future]
     pub(crate) async fn profiles(&self) -> Result<BTreeMap<ReplicaId, NodeProfile>, Refusal> {
-        let mut silences = self.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();
+        let mut silences = self.peers.as_ref().map_or_default(PeerLinks::silences);
         silences.retain(|_, silence| *silence < NODE_OFFLINE_AFTER);
         let ask = async |replica| match timeout(CELL_HEALTH_TIMEOUT, self.ask_node(replica, member_request::Profile))
             .await
@@ -96,7 +96,7 @@ impl NodeHandle {
             distances,
             is_missing: false,
         };
-        Ok(answers.into_iter().map(|(replica, answer)| (replica, answer.map(profile).unwrap_or_default())).collect())
+        Ok(answers.into_iter().map(|(replica, answer)| (replica, answer.map_or_default(profile))).collect())
     }
 
     /// The sites of a cell that have had MQTT devices, according to its leader.

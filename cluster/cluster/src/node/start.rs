@@ -257,7 +257,7 @@ impl NodeHandle {
                 let runtime = tokio::runtime::Handle::current();
                 let node = Arc::downgrade(&self.first.node);
                 let further_cells = Arc::new(move || {
-                    let parts = node.upgrade().map(|node| node.further_cells.lock().clone()).unwrap_or_default();
+                    let parts = node.upgrade().map_or_default(|node| node.further_cells.lock().clone());
                     parts
                         .into_iter()
                         .filter_map(|(cell, part)| Some((cell, part.raft().ok()?, part.directory.clone())))

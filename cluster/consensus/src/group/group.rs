@@ -215,7 +215,7 @@ fn config(name: &str, has_peers: bool) -> Config {
         // The committer has only a few writes in flight, so queues far shorter than the default of 65,536 suffice.
         // Their size does not affect an idle node's memory.
         api_channel_size: Some(256),
-        api_batch_capacity: 64,
+        api_batch_capacity: Some(64),
         notification_channel_size: Some(1024),
         state_machine_channel_size: Some(256),
         enable_leader_restore: Some(false),

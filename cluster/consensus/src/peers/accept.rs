@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::AppendEntriesRequest;
 use quinn::{Connection, Incoming, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,6 +27,7 @@ use twin_transports::peers::{describe_tls_failure, distrusts_certificate, peer_c
 
 use super::links::{ByteStream, PeerLinks, TrafficKind};
 use super::network::SnapshotHead;
+use super::raft_messages::{AppendResponse, VoteMessage};
 use super::wire::{self, PeerRequest};
 use crate::boxed_future;
 use crate::commit::read_index;
@@ -231,11 +232,13 @@ impl PeerLinks {
             PeerRequest::Append => return append(raft, fence, send, recv, (self.clone(), member.replica)).await,
             PeerRequest::Snapshot => install(raft, fence, &self.inner.data_dir, &mut send, &mut recv).await?,
             PeerRequest::Vote | PeerRequest::PreVote => {
-                let request: VoteRequest<TypeConfig> =
-                    wire::read(&mut recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-                if request.last_log_id < fence {
+                let message: VoteMessage = wire::read(&mut recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                if message.last_log_id < fence {
                     return Err(io::Error::other("the candidate's log ends before this replica's fence"));
                 }
+
+                let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(io::Error::other)?;
+                let request = message.into_request(own_vote);
                 let response = if header.ask == PeerRequest::Vote {
                     raft.vote(request).await
                 } else {
@@ -296,7 +299,8 @@ async fn append(
     });
     let mut results = pin!(raft.stream_append(requests));
     while let Some(result) = results.next().await {
-        wire::write(&mut send, &result.map_err(io::Error::other)?).await?;
+        let response: AppendResponse = result.map_err(io::Error::other)?.map_err(Into::into);
+        wire::write(&mut send, &response).await?;
     }
     send.finish().map_err(io::Error::other)
 }

@@ -28,6 +28,7 @@ mod lineage;
 mod links;
 mod member;
 mod network;
+mod raft_messages;
 mod requests;
 mod threads;
 pub mod wire;

@@ -10,8 +10,8 @@ use futures_util::{Stream, StreamExt as _, stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,7 @@ use twin_storage::SnapshotData;
 use twin_storage::consensus::{Peer, ReplicaId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 use super::group_peers::GroupPeers;
+use super::raft_messages::{AppendRejection, AppendResponse, VoteMessage};
 use super::wire::{self, PeerRequest};
 use crate::limits::{APPEND_RETRY_PAUSE, ROLLED_BACK_BACKOFF_MAX, ROLLED_BACK_BACKOFF_MIN};
 
@@ -45,7 +46,7 @@ pub(super) struct SnapshotHead {
 }
 
 /// The result of an append request.
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Creates the clients for other replicas. Holds `None` on a single node without peers.
 #[derive(Clone)]
@@ -98,24 +99,10 @@ impl RaftNetworkFactory<TypeConfig> for ReplicaClientFactory {
 impl RaftNetworkV2<TypeConfig> for ReplicaClient {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> AppendOutcome {
         let mut results = self.stream_append(stream::iter([request]), option).await?;
-        match results.next().await {
-            Some(Ok(Ok(matching))) if matching == last => Ok(AppendEntriesResponse::Success),
-            Some(Ok(Ok(matching))) => Ok(AppendEntriesResponse::PartialSuccess(matching)),
-            Some(Ok(Err(openraft::raft::StreamAppendError::Conflict(_)))) => Ok(AppendEntriesResponse::Conflict),
-            Some(Ok(Err(openraft::raft::StreamAppendError::HigherVote(vote)))) => {
-                Ok(AppendEntriesResponse::HigherVote(vote))
-            }
-            Some(Err(error)) => Err(error),
-            None => Err(unreachable(&io::Error::from(io::ErrorKind::UnexpectedEof)).into()),
-        }
+        let result = results.next().await;
+        result.unwrap_or_else(|| Err(unreachable(&io::Error::from(io::ErrorKind::UnexpectedEof)).into()))
     }
 
     /// Pipelines requests on one QUIC stream, which returns their results in order.
@@ -123,7 +110,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         &mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendResult>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -150,7 +137,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
             let results = stream::unfold(Some((recv, sending, peers, UNANSWERED)), move |state| async move {
                 let (mut recv, sending, peers, matched) = state?;
                 let result = tokio::select! {
-                    result = wire::read::<StreamAppendResult<TypeConfig>>(&mut recv) => result,
+                    result = wire::read::<AppendResponse>(&mut recv) => result,
                     () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too far behind the \
                         log, and will receive a snapshot")),
                 };
@@ -172,10 +159,10 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                     }
                     // Report a rolled-back replica as unreachable. If a conflict were reported instead, openraft would
                     // resend the same entries immediately, in an endless loop.
-                    Ok(Some(Err(StreamAppendError::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
+                    Ok(Some(Err(AppendRejection::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
                         Some((Err(unreachable(&io::Error::other("the replica's disk was rolled back")).into()), None))
                     }
-                    Ok(Some(refused)) => Some((Ok(refused), None)),
+                    Ok(Some(Err(rejection))) => Some((Ok(Err(rejection.into())), None)),
                     Err(error) => Some((Err(unreachable(&error).into()), None)),
                 }
             });
@@ -196,7 +183,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(PeerRequest::Vote, &request, option.soft_ttl()).await
+        self.ask(PeerRequest::Vote, &VoteMessage::from(request), option.soft_ttl()).await
     }
 
     // Overrides the trait's default, which grants the pre-vote without asking the other replica.
@@ -205,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(PeerRequest::PreVote, &request, option.soft_ttl()).await
+        self.ask(PeerRequest::PreVote, &VoteMessage::from(request), option.soft_ttl()).await
     }
 
     // Overrides the trait's default, which always fails.

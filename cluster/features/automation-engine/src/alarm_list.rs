@@ -286,7 +286,7 @@ fn derive_from_latest(Leader { cell, .. }: &Leader, query: &AlarmQuery) -> Resul
     if query.is_cleared {
         return Ok(page.finish());
     }
-    let prefix = query.twin.as_ref().map(twin_alarms::key).unwrap_or_default();
+    let prefix = query.twin.as_ref().map_or_default(twin_alarms::key);
     keys::each(cell.reader(), (Family::TwinAlarms, &prefix), |key, value| {
         let twin = twin_alarms::decode(key).map_err(broken)?;
         let site = cell.site_of_twin(&twin)?.filter(|_| query.twin.as_ref().is_none_or(|wanted| *wanted == twin));

@@ -315,7 +315,7 @@ impl Automation {
 
     fn audit_edit(&self, gateway: &GatewayId, twin: &TwinId, edit: &Edit, verdict: &Verdict) {
         if !edit.is_automatic() {
-            let reason = verdict.outcome.overruling().map(|why| format!(" ({})", why.reason)).unwrap_or_default();
+            let reason = verdict.outcome.overruling().map_or_default(|why| format!(" ({})", why.reason));
             let how = format!("{}{reason}: {}", verdict.outcome.name(), to_compact(&edit.patch()));
             let gateway = gateway.clone();
             let twin = twin.clone();

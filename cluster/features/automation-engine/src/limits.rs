@@ -54,7 +54,7 @@ pub const SHARING_PAUSE: Duration = Duration::from_secs(60);
 /// First pause after a failed delivery. It doubles with each further failure.
 pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a failed delivery, and longest `Retry-After` that is obeyed.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+pub const BACKOFF_MAX: Duration = Duration::from_mins(5);
 /// After a failed delivery, this many untried sites, or untried items of one site, are probed without a pause. If these
 /// probes fail too, the receiver is the likely cause.
 pub const PROBES_AT_ONCE: u32 = 2;
@@ -64,7 +64,7 @@ pub const PROBES_AT_ONCE: u32 = 2;
 pub const WITNESSES_IN_ORDER: u32 = 8;
 /// Time after which a failing item is dropped, provided that the receiver accepts other items. Long enough for a repair
 /// on the next working day.
-pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+pub const GIVE_UP_AFTER: Duration = Duration::from_hours(24);
 /// Number of further failures after which a deleted site's message is dropped, provided that the receiver accepts other
 /// items. Low, because the message blocks the default site's queue.
 pub const ADOPTED_STRIKES_MAX: u32 = 2;
@@ -190,7 +190,7 @@ pub const SITE_TAG_TEXT_BYTES_MAX: usize = 256;
 pub const PROFILE_KEYS_MAX: usize = 8;
 
 /// How far into the future the UTC offsets sent to a box extend. A box may stay offline for months.
-pub const OFFSETS_AHEAD: Duration = Duration::from_secs(400 * 86_400);
+pub const OFFSETS_AHEAD: Duration = Duration::from_hours(400 * 24);
 
 /// Minimum retention of the entries in a site's record: a year, plus a month in which to request the annual report.
 pub const RECORD_KEEP_MS: u64 = 400 * 86_400_000;

@@ -145,7 +145,7 @@ fn points_of(
         let block: Option<SeriesBlock> =
             keys::read(reader, &keys::block(&series.site, series.number, number, Some(twin)))?;
         let timeline = &timelines[twin];
-        let mut own = block.map(|block| block.points(&layout, number.into())).unwrap_or_default();
+        let mut own = block.map_or_default(|block| block.points(&layout, number.into()));
         if tenures.len() < timeline.0.len() {
             own.retain(|point| {
                 (index..index + tenures.len()).contains(&timeline.index_of_step(point.start_s, layout.step_s))

@@ -137,7 +137,7 @@ impl Changes {
     /// Returns the first content that a patch names and that this node's copy of the registry lacks. Must be called on
     /// the first cell's leader.
     pub(crate) fn missing_content(&self, desired: Option<&Value>) -> Result<Option<ContentId>, Refusal> {
-        for content in desired.map(names_in_value).unwrap_or_default() {
+        for content in desired.map_or_default(names_in_value) {
             if self.cell.feature::<Contents>().info(content)?.is_none() {
                 return Ok(Some(content));
             }

@@ -205,7 +205,7 @@ impl Changes {
     pub fn timeline(&self, id: &ChangeId) -> Result<Vec<ChangeSample>, ChangeError> {
         let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
         let timelines = self.state.timelines.lock();
-        Ok(timelines.get(&row.number).map(|timeline| timeline.samples().to_vec()).unwrap_or_default())
+        Ok(timelines.get(&row.number).map_or_default(|timeline| timeline.samples().to_vec()))
     }
 
     /// Adds the counts of one wave, or of all waves, to the change's timeline. Does nothing before the change has

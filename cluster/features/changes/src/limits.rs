@@ -13,7 +13,7 @@ pub const LIST_ABANDONED_AFTER_MS: i64 = 15 * 60 * 1000;
 pub const CHANGES_ENDED_MAX: usize = 100;
 /// How long the per-twin state of an ended change is retained, so that the change can be reverted. Long enough for a
 /// mistake made on Friday night to be noticed after the weekend.
-pub const CHANGE_WHOLE_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+pub const CHANGE_WHOLE_FOR: Duration = Duration::from_hours(7 * 24);
 /// Maximum number of ended changes that are retained while they are younger than [`CHANGE_WHOLE_FOR`]: enough for a
 /// change every ten minutes. The leader reads all their rows for each new change.
 pub const CHANGES_RECENT_MAX: usize = 1000;
@@ -75,7 +75,7 @@ pub const CHANGE_SAMPLES_MAX: usize = 120;
 /// Interval at which a wave's elapsed waiting time is saved: a new leader repeats at most this much of the wait.
 pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
 /// Default settle time: how long the devices of a wave have to answer. Sleeping radio labels answer within minutes.
-pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_secs(30 * 60);
+pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_mins(30);
 /// Maximum number of contents that one change prefetches: as many as a gateway fetches at a time.
 pub const CHANGE_PREFETCH_CONTENTS_MAX: usize = 8;
 /// Shortest interval at which the contents of open changes are pinned again in the gateways' caches.

@@ -39,15 +39,15 @@ pub const REPAIR_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a file without a registry row is kept. Longer than the replication timeout of the largest upload, and short
 /// enough to elapse on a node that restarts daily.
-pub const ORPHAN_LIFE: Duration = Duration::from_secs(6 * 3600);
+pub const ORPHAN_LIFE: Duration = Duration::from_hours(6);
 /// Interval between scans for references to contents. Each scan reads all twins.
-pub const SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+pub const SCAN_INTERVAL: Duration = Duration::from_hours(24);
 /// Interval at which the leader commits the time since the last scan. A change of leader delays the scan by at most
 /// this much.
 pub const SCAN_TIMER_STEP: Duration = Duration::from_secs(600);
 /// How long after a download a content still counts as used. Longer than [`SCAN_INTERVAL`], so that a scan sees the
 /// download.
-pub const WANTED_FOR: Duration = Duration::from_secs(36 * 3600);
+pub const WANTED_FOR: Duration = Duration::from_hours(36);
 /// A content is hidden after this many consecutive scans have found it unused. This leaves a week to reference a new
 /// upload.
 pub const HIDDEN_AFTER_SCANS: u32 = 7;

@@ -90,7 +90,7 @@ impl Auditor {
         let id = twin_head::decode(&rows.key).ok()?;
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         let site = self.sites.get(stored.site().ok()?)?;
-        let mut declared = stored.availability().ok()?.map(|stored| stored.declared).unwrap_or_default();
+        let mut declared = stored.availability().ok()?.map_or_default(|stored| stored.declared);
         declared.state.take_if(|_| self.ignores_outages);
         let unheard_ms = stored.heard_at().ok()?.map(|at| {
             let ms = self.cell.clock().wall().get().saturating_sub(at.get());

@@ -132,7 +132,7 @@ impl Follower<'_> {
             if decision.has_no_route && mutes.iter().all(|mute| mute.twin.is_some()) {
                 unheard = Some(format!("alarm {name} in {site}"));
             } else if decision.ends && facts.open_alarm(None, &name).is_some() {
-                let last = stored.get(cause).map(|timers| timers.twins.clone()).unwrap_or_default();
+                let last = stored.get(cause).map_or_default(|timers| timers.twins.clone());
                 let cell = cell.clone();
                 let view = view.clone();
                 endings.push((name, run_blocking(move || ending(cell, view, &last)).await?));

@@ -389,7 +389,7 @@ fn describe(kind: &EffectKind, Affected { twins, ending_alarms, example: (twin, 
         (false, false) => "not be watched by rule",
         (false, true) => "not be recorded by series",
     };
-    let cause = kind.cause.map(|cause| format!("{}: ", cause.name())).unwrap_or_default();
+    let cause = kind.cause.map_or_default(|cause| format!("{}: ", cause.name()));
     let line = format!("{twins} twin{} would {effect} {} ({cause}{reason}), such as {twin}", plural(*twins), kind.name);
     match *ending_alarms {
         0 => line,

@@ -230,7 +230,7 @@ fn connections(gateways: &[GatewayView], counts: Option<&SiteCounts>) -> Vec<Pro
 fn alarms(OpenAlarms { count, worst }: &OpenAlarms) -> Problem {
     let total = if *count > 1 { format!("{} open alarms. ", number(*count)) } else { String::new() };
     let (first, rest) = worst.alarm.severity.name().split_at(1);
-    let place = worst.twin.as_ref().map(|twin| format!(" on {twin}")).unwrap_or_default();
+    let place = worst.twin.as_ref().map_or_default(|twin| format!(" on {twin}"));
     let message = format!("{total}{}{rest} alarm{place}: {}", first.to_uppercase(), worst.alarm.name);
     let remedy = "An alarm stays open until its device or rule clears it, or you do.";
     Problem {
@@ -261,8 +261,7 @@ fn offline_devices(cause: &str, FaultCount { devices, twin, availability }: &Fau
 
 fn sensor_faults(FaultCount { devices, twin, availability }: &FaultCount) -> Problem {
     let first = availability.declared.unknown.first();
-    let fault =
-        first.map(|value| format!("{} is unknown ({})", value.path.keys().join("."), value.reason)).unwrap_or_default();
+    let fault = first.map_or_default(|value| format!("{} is unknown ({})", value.path.keys().join("."), value.reason));
     let including = if *devices > 1 { "including " } else { "" };
     let message = format!("{} a sensor fault, {including}{twin}: {fault}", devices_with(*devices, "has", "have"));
     let remedy = "Check the probe and its cable. Rules keep their state until the value returns.";

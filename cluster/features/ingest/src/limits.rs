@@ -17,7 +17,7 @@ pub(crate) const REASON_BYTES_MAX: usize = 200;
 
 /// Time for which a device id that has no twin must keep posting messages before an alarm opens. Also the idle time
 /// after which the id is forgotten. Longer than it takes to install a device.
-pub(crate) const UNKNOWN_FOR: Duration = Duration::from_secs(2 * 3600);
+pub(crate) const UNKNOWN_FOR: Duration = Duration::from_hours(2);
 
 /// Maximum number of unknown device ids (ids that have no twin) that are tracked. A single id is enough to raise the
 /// alarm.
@@ -28,4 +28,4 @@ pub(crate) const UNKNOWN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Minimum time after a notification about unknown device ids before a further unknown id triggers another
 /// notification. Equals the corresponding interval for lapses.
-pub(crate) const UNKNOWN_RENEW_AFTER: Duration = Duration::from_secs(15 * 60);
+pub(crate) const UNKNOWN_RENEW_AFTER: Duration = Duration::from_mins(15);

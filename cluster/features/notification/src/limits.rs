@@ -71,7 +71,7 @@ pub const REGISTRY_WAIT: Duration = Duration::from_secs(1);
 
 /// Time for which deliveries to an address may fail before its messages about ended alarms are dropped. Long enough for
 /// a fix on the next working day.
-pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+pub const GIVE_UP_AFTER: Duration = Duration::from_hours(24);
 
 /// Maximum duration of a mute. A forgotten mute must not hide a warm fridge for long.
 pub const MUTE_MS_MAX: u64 = 7 * DAY_MS;

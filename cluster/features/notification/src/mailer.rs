@@ -266,7 +266,7 @@ impl Mailer<'_> {
                     let recipient = &mut row.recipients[at];
                     if recipient.role.as_ref().is_none_or(|role| book.addresses(role, site).contains(address)) {
                         let alarm = rows.with_notes(site, twin.as_ref(), row.alarm.clone());
-                        let code = Some(code).filter(|_| alarm.is_open() && book.directory.sign_in.is_some());
+                        let code = (alarm.is_open() && book.directory.sign_in.is_some()).then_some(code);
                         if let Some(code) = &code {
                             recipient.add_link(code, &alarm, cell.clock().wall());
                         }

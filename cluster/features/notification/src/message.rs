@@ -160,8 +160,8 @@ pub(crate) fn order(all: &mut [AlarmUpdate]) {
 /// Composes the e-mail about the alarms in `all`, which must be sorted by [`order`]. Each alarm uses its site's
 /// language, and the summary uses the language of the first alarm.
 pub(crate) fn compose(to: String, identity: String, all: &[AlarmUpdate], console_url: Option<&str>) -> Mail {
-    let language = all.first().map(|update| update.wording.style.language).unwrap_or_default();
-    let mut subject = all.first().map(AlarmUpdate::headline).unwrap_or_default();
+    let language = all.first().map_or_default(|update| update.wording.style.language);
+    let mut subject = all.first().map_or_default(AlarmUpdate::headline);
     let mut paragraphs = Vec::new();
 
     if all.len() > 1 {
@@ -187,7 +187,7 @@ pub(crate) fn compose(to: String, identity: String, all: &[AlarmUpdate], console
 
     paragraphs.extend(all.iter().take(MAIL_LISTED_MAX).map(|update| update.paragraph(console_url)));
     if all.len() > MAIL_LISTED_MAX {
-        let link = console_url.map(|url| format!(": {url}/#/alarms")).unwrap_or_default();
+        let link = console_url.map_or_default(|url| format!(": {url}/#/alarms"));
         let count = (all.len() - MAIL_LISTED_MAX).to_string();
         paragraphs.push(language.say("{count} more alarms are in the console", &[("count", &count)]) + &link);
     }

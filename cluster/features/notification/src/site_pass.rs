@@ -208,7 +208,7 @@ impl SitePass {
                 });
                 total.steps += 1;
                 if now.since(since) >= total.oldest_ms {
-                    let twin = twin.as_ref().map(|twin| format!(" on {twin}")).unwrap_or_default();
+                    let twin = twin.as_ref().map_or_default(|twin| format!(" on {twin}"));
                     total.oldest_ms = now.since(since);
                     total.oldest = format!("step {} of alarm {:?}{twin} in {}", index + 1, row.alarm.name, self.site);
                 }

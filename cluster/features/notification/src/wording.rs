@@ -16,7 +16,7 @@ use crate::site_pass::with_owner;
 pub fn alarm_words(definitions: &Definitions, alarm: &Alarm, language: Language) -> AlarmWords {
     let name = alarm.name.as_str();
     let rule = definitions.rules.iter().find(|rule| alarm.source == AlarmSource::Rule && rule.name.as_str() == name);
-    let mut words = rule.map(|rule| rule.words(language.code())).unwrap_or_default();
+    let mut words = rule.map_or_default(|rule| rule.words(language.code()));
 
     if alarm.source == AlarmSource::System || alarm.source == AlarmSource::Device && name == SENSOR_ALARM {
         // All `unwatched-CAUSE` alarms share one set of texts, and so do all `PART-offline` alarms.
@@ -119,7 +119,7 @@ impl Wording {
         let mut properties = described.unwrap_or_default().properties;
         properties.retain(|name, _| alarm.details.as_object().is_some_and(|details| details.contains_key(name)));
         Ok(Self {
-            site: cell.sites().site_stale(site).map(|site| site.title).unwrap_or_default(),
+            site: cell.sites().site_stale(site).map_or_default(|site| site.title),
             twin: tags.get("title").and_then(Value::as_str).unwrap_or_default().to_owned(),
             unwatched: unwatched_devices(cell, site, alarm)?,
             alarm: alarm_words(definitions, alarm, style.language),
@@ -134,7 +134,7 @@ impl Wording {
         match &alarm.details {
             Value::Null => Vec::new(),
             Value::Object(members) if alarm.audience.is_some() => {
-                let shown = |name: &str| members.get(name).map(plain).unwrap_or_default();
+                let shown = |name: &str| members.get(name).map_or_default(plain);
                 let [count, rules, reason] = ["unwatched", "rules", "reason"].map(shown);
                 let devices = if self.unwatched.is_empty() { shown("devices") } else { self.unwatched.join(", ") };
                 let values = [("rules", rules.as_str()), ("count", &count), ("devices", &devices)];

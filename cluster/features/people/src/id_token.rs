@@ -182,7 +182,7 @@ pub(crate) fn identity(token: &Payload, user_info: Option<&Payload>, provider: &
     let is_denied = sources().any(|source| is_verified(source) == Some(false));
     let address = address.filter(|_| !is_denied && (is_confirmed || provider.trusts_addresses));
 
-    let mut claims = user_info.map(claims_of).unwrap_or_default();
+    let mut claims = user_info.map_or_default(claims_of);
     claims.extend(claims_of(token));
     let bytes: usize =
         claims.iter().flat_map(|(claim, values)| values.iter().chain([claim])).map(|text| text.len() + 2).sum();

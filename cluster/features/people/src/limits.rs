@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Lifetime of a session: one long shift. Removing a person at the identity provider takes effect within this time.
-pub const SESSION_LIFE: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFE: Duration = Duration::from_hours(12);
 
 /// Maximum number of sessions per person. Beyond this, a new session ends the oldest one.
 pub const SESSIONS_MAX: usize = 8;
@@ -13,10 +13,10 @@ pub const PEOPLE_MAX: usize = 50_000;
 
 /// How long a person is retained after their last sign-in. Until then, they are notified according to the claims of
 /// that sign-in.
-pub const PERSON_LIFE: Duration = Duration::from_secs(90 * 86_400);
+pub const PERSON_LIFE: Duration = Duration::from_hours(90 * 24);
 
 /// Interval at which expired people are deleted.
-pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+pub const EXPIRY_INTERVAL: Duration = Duration::from_hours(6);
 
 /// Number of people listed per page.
 pub const PAGE: usize = 256;
@@ -26,7 +26,7 @@ pub const PAGE: usize = 256;
 pub const REWRITTEN_PEOPLE_MAX: usize = 24;
 
 /// Lifetime of the code in a sign-in e-mail.
-pub const LINK_LIFE: Duration = Duration::from_secs(15 * 60);
+pub const LINK_LIFE: Duration = Duration::from_mins(15);
 
 /// Lifetime of the code with which a browser returns from the provider.
 pub const RETURN_LIFE: Duration = Duration::from_secs(60);
@@ -57,7 +57,7 @@ pub const LINK_POLL: Duration = Duration::from_millis(250);
 pub const LINK_MARGIN: Duration = Duration::from_secs(60);
 
 /// Time allowed for signing in at the provider, which may ask for a second factor.
-pub const FLOW_LIFE: Duration = Duration::from_secs(10 * 60);
+pub const FLOW_LIFE: Duration = Duration::from_mins(10);
 
 /// Maximum total bytes of a browser's cookies for unfinished sign-ins. Beyond this, the oldest are deleted. Proxies
 /// often allow 8 KiB for all cookies.
@@ -67,7 +67,7 @@ pub const FLOW_COOKIES_BYTES_MAX: usize = 3 * 1024;
 pub const RETURN_BYTES_MAX: usize = 1024;
 
 /// Maximum skew of the provider's clock. Microsoft's libraries allow the same.
-pub const CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
+pub const CLOCK_SKEW: Duration = Duration::from_mins(5);
 
 /// Time for which the provider's configuration, or the failure to read it, is cached. Limits requests to the provider,
 /// since anybody can start a sign-in.

@@ -153,7 +153,7 @@ impl People {
             let given = members.remove("clientSecret").and_then(|secret| secret.as_str().map(str::to_owned));
             let old = old.and_then(|old| SignIn::parse(&old.body, old.target.as_ref()).ok()?.provider);
             let kept = old.filter(|old| old.issuer == provider.issuer && old.client_id == provider.client_id);
-            let (kept_secret, kept_key) = kept.map(|kept| (kept.client_secret, kept.cookie_key)).unwrap_or_default();
+            let (kept_secret, kept_key) = kept.map_or_default(|kept| (kept.client_secret, kept.cookie_key));
             Ok(Some(SinkTarget {
                 endpoint: provider.issuer.clone(),
                 url: provider.issuer.clone(),

@@ -208,7 +208,7 @@ fn gather_within<'q, 'scope>(
         }
 
         if gathered.is_full() && !scan.is_over() {
-            let passed = scan.passed().map(|passed| passed.to_vec()).unwrap_or_default();
+            let passed = scan.passed().map_or_default(|passed| passed.to_vec());
             return Ok((gathered, Some(passed)));
         }
     }
@@ -249,9 +249,7 @@ impl<'q> QueryAccumulator<'q> {
     /// Returns the id of the last twin with a row in this page.
     fn last(&self) -> Vec<u8> {
         match &self.rows {
-            AccumulatedRows::Plain(rows) => {
-                rows.last().map(|(twin, _)| twin.as_str().as_bytes().to_vec()).unwrap_or_default()
-            }
+            AccumulatedRows::Plain(rows) => rows.last().map_or_default(|(twin, _)| twin.as_str().as_bytes().to_vec()),
             AccumulatedRows::Ordered(_) | AccumulatedRows::Groups(_) => Vec::new(),
         }
     }

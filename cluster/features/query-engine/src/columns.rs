@@ -63,7 +63,7 @@ impl ColumnCache {
         let cache = cell.cache::<Self>();
         let Some(mut too_large_at) = cache.building.try_lock() else { return };
         let now = cell.clock().monotonic();
-        let present = cache.columns.lock().as_ref().map(Columns::field_names).unwrap_or_default();
+        let present = cache.columns.lock().as_ref().map_or_default(Columns::field_names);
         let is_built = filters.iter().take(COLUMNS_MAX).all(|filter| present.contains(filter.field));
         if is_built || too_large_at.is_some_and(|at| now.saturating_sub(at) < COLUMNS_IDLE_MAX) {
             return;

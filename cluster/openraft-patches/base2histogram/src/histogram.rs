@@ -59,7 +59,7 @@ impl<T> Histogram<T> {
 
     /// Adds a sample so many times.
     pub fn record_n(&mut self, value: u64, times: u64) {
-        let count = &mut self.counts[(u64::BITS - value.leading_zeros()) as usize];
+        let count = &mut self.counts[value.bit_width() as usize];
         *count = count.saturating_add(times);
     }
 

@@ -16,7 +16,7 @@ pub trait DisplayOptionExt {
 
 impl<T: Display> DisplayOptionExt for Option<T> {
     fn display(&self) -> impl Display {
-        by(move |f| match self {
+        fmt::from_fn(move |f| match self {
             Some(value) => value.fmt(f),
             None => f.write_str("None"),
         })
@@ -31,7 +31,7 @@ pub trait DisplayResultExt {
 
 impl<T: Display, E: Display> DisplayResultExt for Result<T, E> {
     fn display(&self) -> impl Display {
-        by(move |f| match self {
+        fmt::from_fn(move |f| match self {
             Ok(value) => write!(f, "Ok({value})"),
             Err(error) => write!(f, "Err({error})"),
         })
@@ -51,7 +51,7 @@ pub trait DisplaySliceExt {
 
 impl<T: Display> DisplaySliceExt for [T] {
     fn display_n(&self, items_max: usize) -> impl Display {
-        by(move |f| write_list(f, self.iter(), items_max))
+        fmt::from_fn(move |f| write_list(f, self.iter(), items_max))
     }
 }
 
@@ -63,20 +63,7 @@ pub trait DisplayBTreeSetExt {
 
 impl<T: Display> DisplayBTreeSetExt for BTreeSet<T> {
     fn display(&self) -> impl Display {
-        by(|f| write_list(f, self.iter(), ITEMS_MAX))
-    }
-}
-
-/// Writes what a function writes.
-struct DisplayFn<F>(F);
-
-fn by<F: Fn(&mut Formatter<'_>) -> fmt::Result>(write: F) -> DisplayFn<F> {
-    DisplayFn(write)
-}
-
-impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for DisplayFn<F> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        (self.0)(f)
+        fmt::from_fn(|f| write_list(f, self.iter(), ITEMS_MAX))
     }
 }
 

@@ -14,14 +14,30 @@ pub trait Validate {
     fn validate(&self) -> Result<(), Box<dyn Error>>;
 }
 
+/// Returns an error from the enclosing [`Validate::validate`] unless the first value is less than the second.
+#[macro_export]
+macro_rules! less {
+    ($left:expr, $right:expr) => {
+        $crate::compare!($left, <, $right)
+    };
+}
+
 /// Returns an error from the enclosing [`Validate::validate`] unless the first value is at most the second.
 #[macro_export]
 macro_rules! less_equal {
-    ($left:expr, $right:expr) => {{
-        let left = $left;
-        let right = $right;
-        if !PartialOrd::le(&left, &right) {
-            let condition = concat!(file!(), ":", line!(), ": ", stringify!($left), " <= ", stringify!($right));
+    ($left:expr, $right:expr) => {
+        $crate::compare!($left, <=, $right)
+    };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! compare {
+    ($left:expr, $operator:tt, $right:expr) => {{
+        let (left, right) = ($left, $right);
+        let holds = left $operator right;
+        if !holds {
+            let condition = concat!(file!(), ":", line!(), ": ", stringify!($left $operator $right));
             return Err(format!("{condition} is false for {left:?} and {right:?}").into());
         }
     }};

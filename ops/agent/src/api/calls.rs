@@ -41,7 +41,7 @@ pub(super) async fn post(
         return Err(Problem::bad_request("a retry needs the Idempotency-Key of its first attempt"));
     }
     let CallBody { payload } = read(body).await?;
-    let gateway = GatewayId::of_box_twin(&agent.own_id).map(|gateway| gateway.name.to_string()).unwrap_or_default();
+    let gateway = GatewayId::of_box_twin(&agent.own_id).map_or_default(|gateway| gateway.name.to_string());
     let call =
         Call::new(DefinitionName::new(name).map_err(Problem::bad_request)?, &payload, (CallerKind::Gateway, gateway));
     let call = call.map_err(CallError::Node)?.with_key(key.transpose().map_err(Problem::bad_request)?, is_retry);

@@ -138,7 +138,7 @@ fn take(agent: &Agent, name: &str, id: &TwinId, poll: PollBody) -> Result<(Repor
 /// keep the other driver's values looking current, even after that driver has died.
 fn set_driver(agent: &Agent, name: &str, id: &TwinId, is_released: bool) -> Result<(), Problem> {
     let (driver, has_mqtt) =
-        agent.twins.lock().by_id.get(id).map(|twin| (twin.driver.clone(), twin.mqtt.is_some())).unwrap_or_default();
+        agent.twins.lock().by_id.get(id).map_or_default(|twin| (twin.driver.clone(), twin.mqtt.is_some()));
     let is_own = driver.as_deref() == Some(name);
     let built_in = agent.drivers.modbus.contains(id).then_some("modbus").or(has_mqtt.then_some("mqtt"));
     let rival = built_in.or(driver.as_deref().filter(|other| !is_own && agent.drivers.has_map(other)));

@@ -90,14 +90,14 @@ impl Handhelds {
 
 fn load_tls(file: &Path) -> anyhow::Result<(ServerConfig, String)> {
     if !file.try_exists()? {
-        let key = rcgen::KeyPair::generate()?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = rcgen::CertificateParams::new(vec!["twin-agent".to_owned()])?.self_signed(&key)?;
         twin_transports::private_file::write(file, format!("{}{}", certificate.pem(), key.serialize_pem()).as_bytes())?;
     }
     let pem = twin_small_file::read_small_file(file, crate::limits::PEM_BYTES_MAX)?;
     let chain = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>()?;
     let public = twin_transports::auth::read_certificate(chain.first().context("the file contains no certificate")?)?;
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(twin_tls_client::crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&pem)?)?;

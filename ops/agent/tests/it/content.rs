@@ -23,7 +23,7 @@ gfM3FkyQFLeTso6lm7ZjZSSdjJdCVGGvhkp020KxtjhiotNcmISIY4t8T5EZT/uAZfcmvDxqBlMTxjD4
 
 /// Returns the response, even if it is truncated. `request` is a method and a path; `headers` end with a line break.
 fn exchange(stream: impl Read + Write, request: &str, headers: &str) -> Response {
-    Request::new(request).header_lines(headers).body("").open(stream).map(Incoming::finish_partial).unwrap_or_default()
+    Request::new(request).header_lines(headers).body("").open(stream).map_or_default(Incoming::finish_partial)
 }
 
 fn remote(address: SocketAddr, request: &str, headers: &str) -> Response {

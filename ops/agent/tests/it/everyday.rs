@@ -90,7 +90,7 @@ fn each_everyday_change_and_its_reversal_leave_the_listed_devices_polled() {
             Command::new("sh").args(["-c", edit]).current_dir(example.chain.dir.path()).status().unwrap().success()
         );
         let after = read();
-        assert!(before != after);
+        assert_ne!(before, after);
         TABLES.iter().zip(&before).for_each(|(name, text)| fs::write(example.folder.join(name), text).unwrap());
 
         go_to(&after, flags);

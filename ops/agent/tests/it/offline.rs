@@ -28,7 +28,7 @@ fn rest(store: &Store, method: Method, path: &str, body: Value) -> Value {
 fn handheld(store: &Store, (address, token): (SocketAddr, &str), request: &str, body: &str) -> (u16, Value) {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(store.dir.path().join("state/handhelds.pem")).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider());
     let config =
         config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     let tls = ClientConnection::new(Arc::new(config), ServerName::try_from("twin-agent").unwrap()).unwrap();

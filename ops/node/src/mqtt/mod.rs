@@ -78,7 +78,7 @@ pub(crate) fn start(
     cluster.node().on_device(Arc::new(move |stream, client| {
         let DeviceConnectionInfo { addr, certificate, alpn, thumbprints, issued, server_name } = client;
         // If the forwarding node sends no thumbprints, they default to zeros, which match no registered device.
-        let thumbprints = thumbprints.map(|(sha1, sha256)| Thumbprints { sha1, sha256 }).unwrap_or_default();
+        let thumbprints = thumbprints.map_or_default(|(sha1, sha256)| Thumbprints { sha1, sha256 });
         let certificate = certificate.map(|(sha256, ends_at)| CertificateKey {
             sha256,
             ends_at: ends_at.map(WallTime::new),

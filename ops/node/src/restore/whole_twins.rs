@@ -143,7 +143,7 @@ impl TwinCheck<'_> {
         let rows = owned.map(|row| deleted(row.family, row.twin_key(twin)));
         self.restorer.put(FIRST_CELL, rows.collect())?;
         site.map_or(Ok(()), |site| self.remove_from_site(twin, site))?;
-        let of_site = site.map(|site| format!(" of site {site}")).unwrap_or_default();
+        let of_site = site.map_or_default(|site| format!(" of site {site}"));
         self.warnings.push(format!("twin {twin}{of_site} is incomplete and was left out: register the device again"));
         Ok(())
     }

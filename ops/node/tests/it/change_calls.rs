@@ -62,7 +62,7 @@ async fn leader_change_repeats_no_call_and_counts_calls_in_flight_as_unknown() {
         *counted.lock().unwrap().entry(call.twin.clone()).or_default() += 1;
         let mut released = released.clone();
         async move {
-            released.wait_for(|released| *released).await.map(drop).unwrap_or_default();
+            released.wait_for(|released| *released).await.map_or_default(drop);
             MethodAnswer { status: 200, payload: call.payload }
         }
     });

@@ -200,7 +200,7 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     let alarms = || members(&world.client().get("alarms").json()["items"], "name");
     wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
     // The twin `sleeper` disconnected before coverage was enabled, and must still be detected as offline.
-    clock.advance(Duration::from_secs(28 * 3600));
+    clock.advance(Duration::from_hours(28));
     // The scheduler does not notice the clock jump, so patch the twin to make it check its deadline.
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);
     assert_eq!(state(&world, "sleeper"), "offline");

@@ -185,7 +185,7 @@ async fn weeks_old_backlog_is_dead_lettered_and_takes_over_no_device() {
     example(&gateway, &label, 2.99).await;
     let numbers = (attached(&gateway, &label), attached(&gateway, &listens));
 
-    shop.pass(Duration::from_secs(21 * 24 * 3600));
+    shop.pass(Duration::from_hours(21 * 24));
     let old = shop.gateway(&credentials, old_state.path());
     old.attach(&label).unwrap();
     old.attach(&listens).unwrap();

@@ -250,7 +250,7 @@ async fn registration_refuses_expired_certificates_and_accepts_not_yet_valid_one
     store.register("g1", &store.pki.make("g1"));
     refused("sites/store/gateways/g1/keys", json!({"certificate": ended.certificate}));
     // A certificate that becomes valid next week is accepted: the site's clock may be ahead.
-    let made = store.pki.make_ahead("g2", Duration::from_secs(7 * 24 * 3600));
+    let made = store.pki.make_ahead("g2", Duration::from_hours(7 * 24));
     let gateway = store.gateway(&credentials(&store.register("g2", &made), &made), "g2");
     connected(&gateway);
     gateway.shutdown().await;

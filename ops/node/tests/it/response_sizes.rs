@@ -53,7 +53,7 @@ fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
         answered(|| client.post("query", json!({"query": "SELECT * FROM devices", "cursor": cursor})), &[200])
     });
     assert_paged("twins", twins, |cursor| {
-        let cursor = cursor.map(|cursor| format!("?cursor={cursor}")).unwrap_or_default();
+        let cursor = cursor.map_or_default(|cursor| format!("?cursor={cursor}"));
         answered(|| client.get(&format!("twins{cursor}")), &[200])
     });
 }

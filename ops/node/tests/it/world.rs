@@ -21,7 +21,7 @@ pub struct World {
 
 /// A value for `unread_timeout` that no test reaches. After this timeout, a node disconnects a client that does not
 /// read.
-pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
+pub const NO_TIMEOUT: Duration = Duration::from_hours(24);
 /// A value for `unread_timeout` that is short enough for a test to wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 

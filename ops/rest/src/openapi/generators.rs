@@ -32,7 +32,7 @@ fn list_only_json(body: &mut Value) {
     let others: Vec<String> = content.keys().filter(|media_type| *media_type != JSON).cloned().collect();
     content.retain(|media_type, _| media_type == JSON);
     if !others.is_empty() {
-        let text = body["description"].as_str().map(|text| format!("{text}. ")).unwrap_or_default();
+        let text = body["description"].as_str().map_or_default(|text| format!("{text}. "));
         body["description"] = format!("{text}Also accepted as `{}`", others.join("` or `")).into();
     }
 }

@@ -29,7 +29,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ClusterComman
             }
             let listed = client.get(ApiPath::new("cells")).and_then(|listed| listed.read::<Cells>());
             let cells = listed.inspect_err(|error| eprintln!("twinctl: the zones were not checked: {error}"));
-            let cells = cells.map(|listed| listed.cells).unwrap_or_default();
+            let cells = cells.map_or_default(|listed| listed.cells);
             output::line(&describe(&response.read()?, &cells))
         }
         ClusterCommand::Prepare { restart, remove } => {

@@ -9,7 +9,7 @@ use crate::client::Client;
 /// table is still useful without them.
 pub(super) fn of_twin(client: &Client, id: &str) -> Value {
     let read = || client.get(ApiPath::new("twins").segment(id)?.segment("description")?)?.read::<Value>();
-    read().map(|description| description["properties"].clone()).unwrap_or_default()
+    read().map_or_default(|description| description["properties"].clone())
 }
 
 /// Formats a value, followed by its unit if the property's description has a unit.

@@ -172,11 +172,11 @@ fn changed(
     if output.json {
         return if answer.body.is_empty() { Ok(()) } else { output.document(&answer.body) };
     }
-    let place = target.at.as_deref().map(|at| format!(" {}", at.trim_start_matches('/'))).unwrap_or_default();
+    let place = target.at.as_deref().map_or_default(|at| format!(" {}", at.trim_start_matches('/')));
     // After a write to a path, the response contains only that part of the document, without a version or etag.
     let now = serde_json::from_str::<UpdatedTwinVersion>(&answer.body)
         .map_or_else(|_| String::new(), |now| format!(", version {}, etag {}", now.version, printable(&now.etag)));
-    let wait = answer.wait.as_deref().map(|wait| format!(", {}", printable(wait))).unwrap_or_default();
+    let wait = answer.wait.as_deref().map_or_default(|wait| format!(", {}", printable(wait)));
     let again = if answer.replayed { ", replayed from an earlier request" } else { "" };
     output::line(&format!("{}{place}: {word}{wait}{again}{now}", target.id))
 }

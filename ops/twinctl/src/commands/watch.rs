@@ -50,7 +50,7 @@ fn render(output: ResultPrinter, event: &Event) -> String {
     if !output.json {
         return format!("{:<10} {}", printable(name), printable(&event.data));
     }
-    let id = event.id.as_ref().map(|id| format!(r#""id":{},"#, json!(id))).unwrap_or_default();
+    let id = event.id.as_ref().map_or_default(|id| format!(r#""id":{},"#, json!(id)));
     // Data that is not JSON is printed as a string. Line ends in JSON become spaces, to keep one event per line.
     let data = match serde_json::from_str::<&RawValue>(&event.data) {
         Ok(data) => data.get().replace('\n', " "),

@@ -51,7 +51,7 @@ impl DemoIntro<'_> {
     /// The short introduction for a terminal. Pressing `c` prints the commands.
     pub(crate) fn head(&self, paint: ColourPainter) -> String {
         let title = self.title();
-        let manager = self.manager.map(|link| format!("  as the store's manager: {link}\n")).unwrap_or_default();
+        let manager = self.manager.map_or_default(|link| format!("  as the store's manager: {link}\n"));
         let kill = if self.nodes > 1 { "k kills the leader · " } else { "" };
         format!(
             "\n  {} · {title}\n{BUILD_NOTE}  {}\n{manager}  c commands · o new console link · {kill}Ctrl-C stops\n\n",

@@ -128,7 +128,7 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
             [cell.to_leader_ms, cell.to_voter_ms].map(|ms| ms.map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}")));
         say(&format!("  {name:8}{to_leader:>5} ms to its leader, {to_voter:>5} ms from there to a second voter"));
     }
-    let cell = said.place.map(|place| place.cell).unwrap_or_default();
+    let cell = said.place.map_or_default(|place| place.cell);
     let after = median_ack_ms(&gateway, &label).await?;
     say(&format!("  The store is in cell {cell}. A report is acknowledged after {after:.1} ms."));
     gateway.shutdown().await;

@@ -196,7 +196,7 @@ async fn show(
         frames.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             frames.tick().await;
-            for mail in stage.mailbox.try_lock().map(|mailbox| mailbox.take()).unwrap_or_default() {
+            for mail in stage.mailbox.try_lock().map_or_default(|mailbox| mailbox.take()) {
                 screen.tell(&mail::describe(&mail));
             }
             screen.show(&meter.frame(&store, screen.up(), snapshots.borrow().clone(), convergence.lock().tally()));

@@ -48,7 +48,7 @@ pub(crate) const LINE_LEGEND: &str = "  A status line of the main store follows 
 pub(crate) fn line(moment: &StatusFigures) -> String {
     let StatusFigures { store, tally, latencies, .. } = moment;
     let proxy = moment.seen.proxy.as_deref().unwrap_or("none");
-    let fridge = moment.seen.fridge.map(|fridge| format!(" {fridge}")).unwrap_or_default();
+    let fridge = moment.seen.fridge.map_or_default(|fridge| format!(" {fridge}"));
     format!(
         "up={}s acked={} reports/s={:.0} p50={} p99={} attached={}/{} waiting={}{fridge} set={} delivered={} applied={} rejected={} proxy={proxy}",
         moment.up.as_secs(),

@@ -108,7 +108,7 @@ async fn removed_gateway_loses_its_tcp_session() {
     let store = Store::open();
     store.until("there is a session", |store| store.gateway.status().connected).await;
     assert!(store.node.request("DELETE", "sites/s/gateways/g", None).0 < 300);
-    let refusal = |store: &Store| store.gateway.status().refusal.map(|(code, _)| code).unwrap_or_default();
+    let refusal = |store: &Store| store.gateway.status().refusal.map_or_default(|(code, _)| code);
     store.until("the gateway is refused", |store| ["revoked", "bad-credential"].contains(&&*refusal(store))).await;
     store
         .until("the gateway's connection is closed", |store| store.node.metric("twinmesh_tcp_connections_open") == 0)

@@ -1,7 +1,6 @@
 //! A mock OTLP collector that records the requests of a trace exporter.
 
 use std::io::Write as _;
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 
 use rustls::ServerConfig;
@@ -29,7 +28,7 @@ impl Collector {
     pub fn start_tls() -> Self {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let key = made.signing_key.serialize_der().try_into().unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(twin_tls_client::crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -262,7 +262,7 @@ impl Twind {
     /// Like `request`, with an additional header in the form `Name: value`.
     pub fn request_with(&self, method: &str, path: &str, body: Option<Value>, header: &str) -> (u16, Value) {
         let method: Method = method.parse().unwrap();
-        let body = body.filter(|_| method != Method::GET).map(|body| body.to_string()).unwrap_or_default();
+        let body = body.filter(|_| method != Method::GET).map_or_default(|body| body.to_string());
         let (name, value) = header.split_once(": ").unwrap();
         let request = twin_client::Request::new(method, ApiPath::new(path))
             .json(body)

@@ -196,7 +196,7 @@ impl ProxyFixture {
     /// Waits until the holder's session has ended with `code`, and checks that `link`, which the holder relays, still
     /// works.
     async fn assert_link_survives(&self, link: &Link, code: &str) {
-        let refusal = || self.holder.status().refusal.map(|(code, _)| code).unwrap_or_default();
+        let refusal = || self.holder.status().refusal.map_or_default(|(code, _)| code);
         self.store.until("the holder's session has ended", |_| refusal() == code).await;
         let answer = send_hello(link, &self.other_credentials).await;
         assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");

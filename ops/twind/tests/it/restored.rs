@@ -267,7 +267,7 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     }
     assert_eq!((reported_n(&now, &made_later), reported_n(&now, &roamer)), (2, 7));
     for (id, twin) in &now {
-        let before = lost.get(id).map(versions).unwrap_or_default();
+        let before = lost.get(id).map_or_default(versions);
         assert!(versions(twin).iter().zip(before).all(|(now, before)| *now > before), "{id}");
     }
     // The desired price has reverted to the backup's value, and the device receives it.

@@ -75,7 +75,7 @@ impl Choices {
             ("seconds", if self.seconds == FAULT_SECONDS { String::new() } else { self.seconds.to_string() }),
             ("workloads", names(&self.workloads)),
             ("faults", names(&self.faults)),
-            ("plant", self.plant.as_ref().map(name).unwrap_or_default()),
+            ("plant", self.plant.as_ref().map_or_default(name)),
         ];
         flags
             .into_iter()

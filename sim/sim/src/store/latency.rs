@@ -50,7 +50,7 @@ mod tests {
         }
         assert_eq!(record.quantile(0.5).as_millis(), 50);
         assert_eq!(record.quantile(0.99).as_millis(), 99);
-        record.record(Duration::from_secs(86_400));
+        record.record(Duration::from_hours(24));
         assert!(record.quantile(1.0) >= LATENCY_MAX.mul_f64(0.99));
         record.clear();
         assert_eq!(record.count(), 0);

@@ -116,7 +116,7 @@ fn a_newest_first_recording_is_read_backwards() {
     let read: Vec<_> = recording.rows_after(9_990).unwrap().map(Result::unwrap).collect();
     assert_eq!((read.len(), read[9].number, read[9].line), (10, 10_000, 2));
     let values: Vec<Value> = rows(&path).into_iter().map(|row| row["v"].clone()).collect();
-    assert!(values == (0..10_000).map(Value::from).collect::<Vec<_>>());
+    assert_eq!(values, (0..10_000).map(Value::from).collect::<Vec<_>>());
     // Even in a newest-first recording, a totals row is at the end of the file.
     let total = Recording::check(&folder.file("t.csv", newest_first(9) + "Total,36\n"), None).unwrap_err();
     assert!(matches!(total.wrong(), Wrong::Time { line: 11, .. }), "{total}");

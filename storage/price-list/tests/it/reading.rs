@@ -22,7 +22,7 @@ fn options(text: &str) -> ListOptions {
 }
 
 fn place(problem: &ListProblem) -> String {
-    let column = problem.column.as_ref().map(|column| format!(" {column}")).unwrap_or_default();
+    let column = problem.column.as_ref().map_or_default(|column| format!(" {column}"));
     format!("{} {}{column}", problem.code, problem.line.unwrap_or(0))
 }
 

@@ -42,7 +42,7 @@ impl StateKey {
         if text.len() != 2 * STATE_KEY_BYTES || !text.is_ascii() {
             return Err(InvalidStateKey);
         }
-        for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in key.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).map_err(|_| InvalidStateKey)?;
             if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
                 return Err(InvalidStateKey);

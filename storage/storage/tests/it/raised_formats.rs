@@ -10,7 +10,8 @@ use crate::world::{CELL, append, apply, barrier, batch, fresh, open, state_datab
 
 fn state_format(directory: &Path) -> u32 {
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
-    let read = state_database(directory).expect("ours").begin_read().expect("a transaction");
+    let database = state_database(directory).expect("ours");
+    let read = database.begin_read().expect("a transaction");
     read.open_table(format).expect("there").get("twinmesh-state").expect("read").expect("a number").value()
 }
 

@@ -36,7 +36,7 @@ impl openraft::RaftNetworkV2<TypeConfig> for NoPeers {
         &mut self,
         _: openraft::raft::AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<openraft::raft::AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<openraft::raft::AppendResult<TypeConfig>, RpcError> {
         Err(unreachable())
     }
 

@@ -300,8 +300,7 @@ impl Gateway {
     /// Returns a snapshot of the gateway's status.
     pub fn status(&self) -> Status {
         let now = self.shared.clock.monotonic();
-        let (through, lan_failure) =
-            self.shared.lan.as_ref().map(|lan| (lan.through(), lan.failure())).unwrap_or_default();
+        let (through, lan_failure) = self.shared.lan.as_ref().map_or_default(|lan| (lan.through(), lan.failure()));
         let status = self.shared.core.lock().status(now);
         Status { through, lan_failure, ..status }
     }

@@ -168,7 +168,7 @@ pub const QUIC_HEAD_START: Duration = Duration::from_millis(300);
 /// Initial delay before a TCP session retries QUIC. The delay doubles each time.
 pub const QUIC_AGAIN_MIN: Duration = Duration::from_secs(10);
 /// Maximum delay before a TCP session retries QUIC.
-pub const QUIC_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
+pub const QUIC_AGAIN_MAX: Duration = Duration::from_mins(10);
 /// How long a session whose stream has ended waits for the close reason, which may arrive just afterwards.
 pub const REASON_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time that the gateway waits for a node's `Welcome` after sending `Hello`, before it tries another responding
@@ -219,7 +219,7 @@ pub const SILENCE_FALSE_ALARMS_MAX: u32 = 4;
 pub const RECONNECT_REFUSED_MIN: Duration = Duration::from_secs(15);
 /// Maximum reconnect delay after another session replaced this gateway's session. At this delay, two gateways with the
 /// same credentials displace each other six times an hour.
-pub const DISPLACED_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
+pub const DISPLACED_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// The reconnect backoff for displaced sessions resets once a session has lasted this many times the last delay.
 pub const DISPLACED_SETTLED_PAUSES: u32 = 4;
 /// Interval at which a gateway waiting to reconnect checks whether its credentials were renewed, by reading three small
@@ -253,7 +253,7 @@ pub const OUTAGE_HEARING_AGE_MAX: Duration = Duration::from_secs(10);
 pub const CONTEST_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// Maximum backoff after losing a device to another gateway. Two gateways that both receive a device's messages then
 /// swap it six times an hour.
-pub const CONTEST_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
+pub const CONTEST_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// Maximum delay between attempts to attach a device that another gateway serves. The node allows a takeover once that
 /// gateway has been offline for a minute, so a receive-only device waits at most that minute plus this delay. With
 /// 1,000 waiting devices, this delay results in 17 attempts per second.
@@ -358,7 +358,7 @@ pub const PASSED_ON_WITHIN: Duration = Duration::from_millis(700);
 pub const NEIGHBOURS_KEPT_AGAIN_MIN: Duration = Duration::from_secs(1);
 /// Maximum delay between writes of `neighbours.json`: about a hundred small writes a day if the proxy changes
 /// constantly.
-pub const NEIGHBOURS_KEPT_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
+pub const NEIGHBOURS_KEPT_AGAIN_MAX: Duration = Duration::from_mins(10);
 /// Initial delay after a failed attempt to switch routes. The delay doubles each time.
 pub const OTHER_WAY_AGAIN_MIN: Duration = Duration::from_millis(500);
 /// Maximum delay after a failed attempt to switch routes.

@@ -53,7 +53,7 @@ impl<T: DeserializeOwned> Pages<T> {
         if next.is_some() && next == self.cursor {
             return Err(response.not_understood("the next-page cursor points to the same page"));
         }
-        let items = body.get_mut(self.member).map(Value::take).unwrap_or_default();
+        let items = body.get_mut(self.member).map_or_default(Value::take);
         let items: Vec<T> = serde_json::from_value(items).map_err(|error| response.not_understood(error))?;
         (self.page, self.has_ended, self.cursor) = (items.into_iter(), next.is_none(), next);
         Ok(())

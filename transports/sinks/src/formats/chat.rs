@@ -36,9 +36,9 @@ fn alarm_line(change: AlarmChange, alarm: &Alarm, place: &str) -> String {
     let severity = alarm.severity.name().to_uppercase();
     let details = value_details(&alarm.details);
     let by = |stamp: Option<&twin_automation::Stamp>| {
-        stamp.and_then(|stamp| stamp.by.as_deref()).map(|by| format!(" by {}", literal(by))).unwrap_or_default()
+        stamp.and_then(|stamp| stamp.by.as_deref()).map_or_default(|by| format!(" by {}", literal(by)))
     };
-    let note = alarm.notes.last().map(|note| format!(": {}", literal(&note.text))).unwrap_or_default();
+    let note = alarm.notes.last().map_or_default(|note| format!(": {}", literal(&note.text)));
     match change {
         AlarmChange::Opened => format!("{severity} alarm {name} on {place}{details}"),
         AlarmChange::Repeated => format!("{severity} alarm {name} on {place}, raised {} times{details}", alarm.count),

@@ -37,7 +37,7 @@ pub(crate) fn json(delivery: &Delivery) -> String {
     let kind = item.content.type_name();
     let at = rfc3339(item.at);
     let twin = json!(item.twin);
-    let sequence = json!(Some(sequence).filter(|_| !matches!(item.content, ItemContent::Gap { .. })));
+    let sequence = json!((!matches!(item.content, ItemContent::Gap { .. })).then_some(sequence));
     let approximate = if item.is_approximate { r#","approximate":true"# } else { "" };
 
     let text = match &item.content {
@@ -45,7 +45,7 @@ pub(crate) fn json(delivery: &Delivery) -> String {
         ItemContent::Test if item.text.is_none() => Some("Test message from Twinmesh".to_owned()),
         _ => item.text.clone(),
     };
-    let text = text.map(|text| format!(r#","text":{}"#, json!(text))).unwrap_or_default();
+    let text = text.map_or_default(|text| format!(r#","text":{}"#, json!(text)));
 
     format!(
         r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}"{approximate},"site":"{site}","deviceId":{twin},"sequence":{sequence}{text},"data":{data}}}"#

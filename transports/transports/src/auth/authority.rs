@@ -45,7 +45,7 @@ pub fn verify_issued<'a>(
     let Some((own, intermediates)) = chain.split_first() else { return Ok(None) };
     let anchor = CertificateDer::from(authority);
     let anchors = [anchor_from_trusted_cert(&anchor).map_err(explain)?];
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = twin_tls_client::crypto_provider().signature_verification_algorithms.all;
     let time = UnixTime::since_unix_epoch(Duration::from_millis(now.get().max(0).cast_unsigned()));
     let certificate = EndEntityCert::try_from(own).map_err(explain)?;
     match certificate.verify_for_usage(algorithms, &anchors, intermediates, time, KeyUsage::client_auth(), None, None) {

@@ -60,7 +60,7 @@ impl InitialPacketLimiter {
     /// Refunds part of the source's allowance, after one of its gateways has authenticated.
     pub(super) fn refund(&self, to: IpAddr) {
         let less = |refilled_at: u64| Some(refilled_at.saturating_sub(PACKET_COST_US * FIRST_PACKETS_REFUND));
-        let _always = self.slot(to).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let _always = self.slot(to).try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
     fn take_at(&self, from: IpAddr, now: Duration) -> bool {
@@ -69,7 +69,7 @@ impl InitialPacketLimiter {
             let refilled_at = refilled_at.max(now);
             (refilled_at - now <= PACKET_COST_US * (FIRST_PACKETS_BURST - 1)).then_some(refilled_at + PACKET_COST_US)
         };
-        self.slot(from).fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+        self.slot(from).try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 
     fn slot(&self, from: IpAddr) -> &AtomicU64 {

@@ -12,10 +12,11 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::{self, PemObject as _};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use twin_small_file::read_small_text;
+use twin_tls_client::crypto_provider;
 
 use super::error::TlsError;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
-use super::{CA_FILE, CA_KEY_FILE, named, provider, set_no_expiry};
+use super::{CA_FILE, CA_KEY_FILE, generate_key, named, set_no_expiry};
 use crate::auth::hex;
 use crate::limits::NODE_PEM_BYTES_MAX;
 use crate::private_file;
@@ -152,7 +153,7 @@ pub(super) fn open_ca(
 /// Creates a CA. Its fingerprint is recorded before its files are written, so that a crash in between cannot leave a CA
 /// that would be refused as foreign.
 fn make_ca(pem_path: &Path, key_path: &Path, options: &CaOptions) -> Result<(KeyPair, String), TlsError> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     options.remember(&sha256_of(&key))?;
     write_key(key_path, &key, options.seal.as_ref())?;
     let pem = write_pem(pem_path, &key)?;
@@ -248,7 +249,7 @@ fn is_key_of(key: &KeyPair, path: &Path, pem: &str) -> Result<bool, TlsError> {
     for certificate in certificates {
         let certificate = certificate.map_err(|error| damaged(describe_pem_error(&error, "certificate")))?;
         let der = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        match CertifiedKey::from_der(vec![certificate], der, &provider()) {
+        match CertifiedKey::from_der(vec![certificate], der, &crypto_provider()) {
             Ok(_) => return Ok(true),
             Err(rustls::Error::InconsistentKeys(_)) => {}
             Err(rustls::Error::InvalidCertificate(error)) => {

@@ -13,11 +13,12 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use twin_tls_client::crypto_provider;
 
 use super::ca::{ca_params, read_ca, read_if_there};
 use super::error::TlsError;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
-use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, named, provider, roots_of, set_no_expiry};
+use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, generate_key, named, roots_of, set_no_expiry};
 use crate::auth::OptionalClientCertVerifier;
 use crate::private_file;
 
@@ -56,7 +57,7 @@ impl NodeKey {
             KeyPair::from_pem(&pem)
                 .map_err(|error| TlsError::KeyDamaged { path: path.clone(), why: error.to_string() })?
         } else {
-            let key = KeyPair::generate()?;
+            let key = generate_key()?;
             write(&key.serialize_pem())?;
             key
         };
@@ -124,7 +125,7 @@ impl PeerTls {
     /// Whether the cluster's CA has signed this certificate.
     pub fn has_signed(&self, certificate: &CertificateDer<'_>) -> bool {
         let Ok(roots) = roots_of(&self.ca_pem) else { return false };
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider()).build();
         let now = UnixTime::since_unix_epoch(VERIFIED_AS_OF);
         verifier.is_ok_and(|verifier| verifier.verify_client_cert(certificate, &[], now).is_ok())
     }
@@ -132,7 +133,7 @@ impl PeerTls {
     /// Builds the server configuration. It requests a client certificate, whose key the caller checks once the
     /// connection is established.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = provider();
+        let provider = crypto_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -148,7 +149,7 @@ impl PeerTls {
     /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own
     /// certificate.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
+        let mut config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots_of(&self.ca_pem)?)
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())?;

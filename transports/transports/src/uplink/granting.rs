@@ -17,7 +17,7 @@ const QUICK_CHANGES: u32 = 4;
 /// Initial minimum interval between changes of holder once backoff has begun. It doubles with each change.
 const CHANGE_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Longest pause between changes of holder. After twice this time without a change, the count of changes is reset.
-const CHANGE_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+const CHANGE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// Why a gateway was granted the uplink. The reason is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,9 +19,9 @@ const STEP: Duration = Duration::from_millis(50);
 /// Duration of the phase with random faults.
 const TROUBLE: Duration = Duration::from_secs(120);
 /// Time to settle after the faults: longer than the longest pause between changes of holder.
-const SETTLING: Duration = Duration::from_secs(20 * 60);
+const SETTLING: Duration = Duration::from_mins(20);
 /// The final part of the settling time, during which the holder must not change.
-const CALM: Duration = Duration::from_secs(5 * 60);
+const CALM: Duration = Duration::from_mins(5);
 /// A neighbour counts as able to reach a gateway if it has polled that gateway within this time.
 const ASKED_LATELY: Duration = Duration::from_secs(3);
 /// Longest time for a gateway to notice that its link is dead, in seconds.

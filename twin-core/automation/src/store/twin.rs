@@ -95,7 +95,7 @@ impl StoreTwin {
             author,
             changes,
             guards: site.policy().guards.iter().map(guard).collect(),
-            tags_version: self.assignment.as_ref().map(|assignment| assignment.tags_version).unwrap_or_default(),
+            tags_version: self.assignment.as_ref().map_or_default(|assignment| assignment.tags_version),
             is_live: site.is_connected,
         };
         self.check(site, &edit, &before)?;

@@ -49,7 +49,7 @@ impl Edits<'_> {
         });
 
         let assignment = Assignment {
-            tags_version: twin.tags().map(Section::version).unwrap_or_default(),
+            tags_version: twin.tags().map_or_default(Section::version),
             definitions: definitions.collect(),
             is_served: turn.is_served_by(gateway),
             flapping: rules
@@ -87,7 +87,7 @@ impl Edits<'_> {
             return TwinResponse::Postponed;
         }
 
-        let desired = turn.hooked.twin().desired().map(Section::to_value).unwrap_or_default();
+        let desired = turn.hooked.twin().desired().map_or_default(Section::to_value);
         let applied = match edit.firing().cloned() {
             Some(firing) => rules.judge_firing(turn, &mut submitted, &firing, &desired),
             None => apply_edit(turn, &submitted, &desired),
@@ -144,7 +144,7 @@ pub(super) fn apply_edit(
 }
 
 fn verdict(turn: &Turn<'_, '_>, outcome: Outcome, is_new: bool) -> TwinResponse {
-    let version = turn.hooked.twin().desired().map(Section::version).unwrap_or_default();
+    let version = turn.hooked.twin().desired().map_or_default(Section::version);
     TwinResponse::Verdict { verdict: Verdict { outcome, version }, is_new }
 }
 
@@ -227,7 +227,7 @@ fn record(
     let shortened = |value: &Value| {
         if compact_len(value) > RECORDED_VALUE_BYTES_MAX { Value::from("…") } else { value.clone() }
     };
-    let found = |change: &PropertyEdit| lookup(desired, &change.path).map(shortened).unwrap_or_default();
+    let found = |change: &PropertyEdit| lookup(desired, &change.path).map_or_default(shortened);
     // The cell, not the box, computed a firing's changes, so the limit on an edit's size does not cover them.
     let recorded = |change: &PropertyEdit| match edit.firing() {
         Some(_) => PropertyEdit { from: shortened(&change.from), ..change.clone() },

@@ -91,7 +91,7 @@ impl Rules<'_> {
         for name in names {
             let at = self.state_at(turn, &name);
             self.states.edit(turn)[at] = RuleState::of_store(name, true);
-            let desired = turn.hooked.twin().desired().map(Section::to_value).unwrap_or_default();
+            let desired = turn.hooked.twin().desired().map_or_default(Section::to_value);
             let rules: Vec<_> = turn.selected_rules().collect();
             let write = RuleWrite::adopt(&self.states, at, &rules, &desired);
             self.complete_write(turn, write);

@@ -164,7 +164,7 @@ impl Rules<'_> {
     /// rules' values for these properties.
     fn hold_removed(&mut self, turn: &mut Turn<'_, '_>, before: &[HeldValue]) {
         for HeldValue { path, .. } in before {
-            let desired = turn.hooked.twin().desired().map(twin_core::section::Section::to_value).unwrap_or_default();
+            let desired = turn.hooked.twin().desired().map_or_default(twin_core::section::Section::to_value);
             if lookup(&desired, path) == Some(&Value::Null) {
                 let held = self.states.edit(turn).iter_mut().flat_map(|state| state.held.iter_mut().flatten());
                 held.filter(|held| held.path == *path).for_each(|held| held.version = None);

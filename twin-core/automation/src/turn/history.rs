@@ -142,7 +142,7 @@ impl LateReadings<'_> {
         let stored = self.history.iter().position(|state| state.name == rule.name);
         let continues = |state: &&HistoryState| state.revision == rule.revision && state.measured_at <= measured_at;
         let before = stored.map(|at| &self.history[at]);
-        let mut phase = before.filter(continues).map(|state| state.phase).unwrap_or_default();
+        let mut phase = before.filter(continues).map_or_default(|state| state.phase);
         let mut conditions = rule.conditions(TwinFields::Live(past), &phase);
         conditions.starts &= turn.is_in_force(rule, measured_at);
         if stored.is_none() && !conditions.starts {
@@ -160,7 +160,7 @@ impl LateReadings<'_> {
             phase,
             measured_at,
             kept_until: turn.now().plus(HISTORY_QUIET_MS),
-            quiet_until: before.map(|state| state.quiet_until).unwrap_or_default(),
+            quiet_until: before.map_or_default(|state| state.quiet_until),
             waiting: before.and_then(|state| state.waiting),
         };
 

@@ -125,8 +125,7 @@ impl DeviceMessages<'_, '_, '_> {
         let mut watch = self.watch.device_watch();
         let mut errors = Vec::new();
         let message = message.map_err(|error| errors.push(error));
-        let mut samples =
-            message.map(|message| message.samples(map, &offsets(self.turn), &mut errors)).unwrap_or_default();
+        let mut samples = message.map_or_default(|message| message.samples(map, &offsets(self.turn), &mut errors));
 
         let surplus = samples.len() - readings_that_fit(self.turn, &samples);
         let too_many = "the list has more readings than one message can store: send shorter lists";

@@ -88,7 +88,7 @@ impl<'t, 'h> Turn<'t, 'h> {
 
     /// A copy of the device's declared availability.
     pub(super) fn declared(&self) -> DeviceAvailability {
-        self.hooked.twin().availability().map(|stored| stored.declared.clone()).unwrap_or_default()
+        self.hooked.twin().availability().map_or_default(|stored| stored.declared.clone())
     }
 
     /// The behaviour that selects the twin.

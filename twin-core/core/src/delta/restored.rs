@@ -150,7 +150,7 @@ impl Desired {
             return Ok(self.release().or(effective));
         }
 
-        let mut written = self.restored.as_ref().map(|restored| restored.written.clone()).unwrap_or_default();
+        let mut written = self.restored.as_ref().map_or_default(|restored| restored.written.clone());
         let mut is_first = false;
         for path in named {
             let covers = |own: &&mut Tombstone| lineage(own.version) == lineage(before) && own.path.covers(&path);

@@ -24,9 +24,9 @@ pub(super) struct ReadyAnswer {
 
 /// Computed answers that wait for their commit or confirmation.
 pub(super) struct ReadyAnswers<A> {
-    pub(super) answers: SmallVec<[ReadyAnswer; 1]>,
+    pub(super) answers: SmallVec<ReadyAnswer, 1>,
     /// Admission permits, one per command or one for the whole batch. Released just before the answers are sent.
-    pub(super) admissions: SmallVec<[A; 1]>,
+    pub(super) admissions: SmallVec<A, 1>,
 }
 
 impl<A> CommitCompletion<A> {

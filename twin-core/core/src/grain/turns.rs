@@ -16,7 +16,7 @@ use crate::numbers::WallTime;
 use crate::refusal::Refusal;
 
 /// Commands whose grains are locked, and whose turns have not run yet.
-pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); LOCKED_GRAINS_MAX]>;
+pub type LockedCommands = SmallVec<(GrainGuard, TwinCommand, ReplyHandle), LOCKED_GRAINS_MAX>;
 
 /// Maximum number of grains that a caller locks before running their commands.
 pub const LOCKED_GRAINS_MAX: usize = 16;
@@ -119,16 +119,16 @@ struct TurnOutcomes<'a, O: OwningCell> {
     owner: &'a Arc<O>,
     now: WallTime,
     /// See [`TurnBatch::hold`].
-    admissions: SmallVec<[O::Admission; 1]>,
+    admissions: SmallVec<O::Admission, 1>,
     changes: Vec<TwinCommit>,
     /// The sum of `TwinCommit::entry_bytes` over `changes`.
     bytes: usize,
     /// Responses of the turns that changed a twin.
-    changed: SmallVec<[ReadyAnswer; 1]>,
+    changed: SmallVec<ReadyAnswer, 1>,
     /// Responses of the turns that changed nothing and depend only on applied state.
-    at_rest: SmallVec<[ReadyAnswer; 1]>,
+    at_rest: SmallVec<ReadyAnswer, 1>,
     /// Responses of the turns that changed nothing but depend on in-flight changes.
-    in_flight: SmallVec<[ReadyAnswer; 1]>,
+    in_flight: SmallVec<ReadyAnswer, 1>,
 }
 
 impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
@@ -173,7 +173,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         if change.delete_floor.is_some() {
             // A delete raises the version floor in the same commit, and that commit must contain no other twin's
             // changes.
-            let ready = ReadyAnswers { answers: SmallVec::from_buf([settled]), admissions: self.admissions.clone() };
+            let ready = ReadyAnswers { answers: SmallVec::from([settled]), admissions: self.admissions.clone() };
             guard.committed_as(self.owner.commit(vec![change], CommitCompletion::answer(ready)));
             return false;
         }
@@ -197,7 +197,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         Some(self.owner.commit(std::mem::take(&mut self.changes), CommitCompletion::answer(ready)))
     }
 
-    fn confirm(&mut self, rests_on_in_flight: bool, admissions: &SmallVec<[O::Admission; 1]>) {
+    fn confirm(&mut self, rests_on_in_flight: bool, admissions: &SmallVec<O::Admission, 1>) {
         let answers = if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest };
         if !answers.is_empty() {
             let ready = ReadyAnswers { answers: std::mem::take(answers), admissions: admissions.clone() };

@@ -14,7 +14,7 @@ use crate::numbers::{AttachmentNo, OutboxId};
 const USUAL_BYTES: usize = 128;
 
 /// The encoded part of a hot row that precedes `reported`.
-pub(super) struct HotRowHeader(SmallVec<[u8; USUAL_BYTES]>);
+pub(super) struct HotRowHeader(SmallVec<u8, USUAL_BYTES>);
 
 impl Deref for HotRowHeader {
     type Target = [u8];
@@ -27,7 +27,7 @@ impl Deref for HotRowHeader {
 impl HotRowHeader {
     pub(super) fn new(attachment: AttachmentNo, attached: bool, mark: Option<&HighWaterMark>) -> Self {
         let mut head = Self(SmallVec::new());
-        head.0.extend_from_slice(&[FORMAT, 0x94]);
+        head.0.extend_from_slice_copy(&[FORMAT, 0x94]);
         head.unsigned(attachment.get());
         head.bool(attached);
         match mark {
@@ -53,7 +53,7 @@ impl HotRowHeader {
             heard_at,
         } = mark;
 
-        self.0.extend_from_slice(&[0x9b, 0x92]);
+        self.0.extend_from_slice_copy(&[0x9b, 0x92]);
         self.text(gateway.site.as_str());
         self.text(gateway.name.as_str());
         self.outbox(outbox);
@@ -81,15 +81,15 @@ impl HotRowHeader {
     }
 
     fn outbox(&mut self, OutboxId(id): &OutboxId) {
-        self.0.extend_from_slice(&[0xc4, 16]);
-        self.0.extend_from_slice(id);
+        self.0.extend_from_slice_copy(&[0xc4, 16]);
+        self.0.extend_from_slice_copy(id);
     }
 
     /// Writes an unsigned integer in its shortest form.
     fn unsigned(&mut self, value: u64) {
         match value {
             0..=0x7f => self.0.push(value as u8),
-            0x80..=0xff => self.0.extend_from_slice(&[0xcc, value as u8]),
+            0x80..=0xff => self.0.extend_from_slice_copy(&[0xcc, value as u8]),
             0x100..=0xffff => self.wide(0xcd, &(value as u16).to_be_bytes()),
             0x1_0000..=0xffff_ffff => self.wide(0xce, &(value as u32).to_be_bytes()),
             _ => self.wide(0xcf, &value.to_be_bytes()),
@@ -98,16 +98,16 @@ impl HotRowHeader {
 
     fn wide(&mut self, marker: u8, bytes: &[u8]) {
         self.0.push(marker);
-        self.0.extend_from_slice(bytes);
+        self.0.extend_from_slice_copy(bytes);
     }
 
     /// Writes a name, which has at most 128 bytes.
     fn text(&mut self, text: &str) {
         match text.len() {
             short @ 0..=31 => self.0.push(0xa0 | short as u8),
-            long => self.0.extend_from_slice(&[0xd9, long as u8]),
+            long => self.0.extend_from_slice_copy(&[0xd9, long as u8]),
         }
-        self.0.extend_from_slice(text.as_bytes());
+        self.0.extend_from_slice_copy(text.as_bytes());
     }
 }
 

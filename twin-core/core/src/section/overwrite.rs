@@ -131,7 +131,7 @@ fn shortest_bytes(integer: i64) -> usize {
 /// A report's operations, and which of them have yet to be matched to a stored leaf.
 #[derive(Clone)]
 struct PendingOps<'a> {
-    list: SmallVec<[OverwriteOp<'a>; 16]>,
+    list: SmallVec<OverwriteOp<'a>, 16>,
     /// The number of operations not yet matched.
     left: usize,
     effective: EffectiveOps,

@@ -29,7 +29,7 @@ impl Twin {
 
     /// The time of the device's last activity, or zero if there has been none.
     pub fn heard_at(&self) -> WallTime {
-        self.existing.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
+        self.existing.as_deref().map_or_default(ExistingTwin::heard_at)
     }
 
     /// The id of the gateway outbox from which the latest attach came. A change of this id means that the gateway no

@@ -50,7 +50,7 @@ impl ExistingTwin {
         check_range(first, last)?;
 
         let current = self.is_current(sender)?;
-        let seen = self.mark_of(sender).map(|mark| mark.state).unwrap_or_default();
+        let seen = self.mark_of(sender).map_or_default(|mark| mark.state);
         match place(seen, first, last) {
             SequencePosition::Duplicate => return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate)),
             SequencePosition::Gap { next } if current || content == StateMessageContent::Other(StateBody::Lost) => {

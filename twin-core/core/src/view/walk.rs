@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::ViewError;
 use super::fields::{Scalar, scalar_at};
@@ -19,13 +19,13 @@ pub struct SectionWalk<'a> {
     members: &'a [u8],
     count: usize,
     /// The offsets in `members` of the members reached so far.
-    starts: SmallVec<[u32; 24]>,
+    starts: SmallVec<u32, 24>,
 }
 
 impl<'a> SectionWalk<'a> {
     pub(super) fn new(section: StoredSection<'a>) -> Result<Self, ViewError> {
         let (reader, _, count) = section.enter_root()?;
-        Ok(Self { section, members: reader.rest(), count, starts: smallvec![0] })
+        Ok(Self { section, members: reader.rest(), count, starts: SmallVec::from([0]) })
     }
 
     /// The value at a path, as [`StoredTwin::scalar`](super::StoredTwin::scalar) gives it.

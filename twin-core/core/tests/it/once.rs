@@ -263,7 +263,7 @@ fn idempotency_key_retention_restarts_with_a_new_leader() {
     }
     bench.pass(IDEMPOTENCY_KEPT_MIN);
     // The new owner is a long-running process, whose clock is far ahead.
-    bench.restart(Duration::from_secs(86_400));
+    bench.restart(Duration::from_hours(24));
     let refused = bench.once("late", 1, patch(99));
     assert_eq!(refused, Err(used_up("changes", IDEMPOTENCY_KEPT_MIN)));
     bench.pass(IDEMPOTENCY_KEPT_MIN);
@@ -277,7 +277,7 @@ fn idempotency_key_retention_restarts_in_another_cell_or_lineage_despite_an_equa
         for n in 0..8 {
             bench.once(&format!("k{n}"), 1, patch(n)).unwrap();
         }
-        bench.pass_on(owner, Duration::from_secs(86_400));
+        bench.pass_on(owner, Duration::from_hours(24));
         assert_eq!(bench.once("late", 1, patch(99)), Err(used_up("changes", IDEMPOTENCY_KEPT_MIN)), "{owner:?}");
     }
 }

@@ -196,7 +196,7 @@ impl CellGateways {
             return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
         }
 
-        let mut keys = before.as_ref().map(|row| row.keys.clone()).unwrap_or_default();
+        let mut keys = before.as_ref().map_or_default(|row| row.keys.clone());
         self.use_idempotency_key(gateway, &mut keys, once)?;
 
         if before.as_ref().is_some_and(|row| !row.removed) {

@@ -164,7 +164,7 @@ impl GatewaySessions {
 
                 let way = hello.way.clone();
                 let opened = self.clock.monotonic();
-                let ended = table.heard.get(&gateway).map(|heard| heard.ended).unwrap_or_default();
+                let ended = table.heard.get(&gateway).map_or_default(|heard| heard.ended);
                 let ended = if table.open.contains_key(&gateway) { opened } else { ended };
                 let recovery = OutageRecovery::new(opened, follows_outage.then_some(ended));
                 let deleted = Mutex::new(Some(Vec::new()));

@@ -297,10 +297,7 @@ impl<O: GrainOwner> GrainTable<O> {
     ) -> VecDeque<QueuedCommand<CommitPermit>> {
         let mut shard = self.shard(twin).lock();
         let active = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain));
-        active
-            .and_then(|active| active.waiting.as_mut())
-            .map(|waiting| std::mem::take(&mut waiting.queue))
-            .unwrap_or_default()
+        active.and_then(|active| active.waiting.as_mut()).map_or_default(|waiting| std::mem::take(&mut waiting.queue))
     }
 
     /// Whether more commands were queued for the grain. If not, the grain is released from its activator.

@@ -53,7 +53,7 @@ impl GatewayBackend {
     fn enrolment(&self, site: &SiteId) -> Result<EnrolmentPolicy, Refusal> {
         match self.cell.directory.open_site(site) {
             Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
-            row => Ok(row.map(|row| row.enrolment).unwrap_or_default()),
+            row => Ok(row.map_or_default(|row| row.enrolment)),
         }
     }
 
@@ -325,7 +325,7 @@ impl SessionBackend for GatewayBackend {
 
         let generation = self.cell.sessions.generation();
         let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
-        let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();
+        let policy = self.cell.directory.site(&gateway.site)?.map_or_default(|row| row.conflict);
 
         // The handshake read the gateway's key before the leadership was confirmed, so check the key again. A gateway
         // with a revoked key must not displace a session that uses the new key.
@@ -396,7 +396,7 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn gateway_addresses(&self) -> Vec<String> {
-        let voters = self.cell.raft().map(|raft| voters_and_current(&raft).0).unwrap_or_default();
+        let voters = self.cell.raft().map_or_default(|raft| voters_and_current(&raft).0);
         self.cell.node.registry.node_table().gateway_addresses(|replica| voters.contains(&replica))
     }
 

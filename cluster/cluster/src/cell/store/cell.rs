@@ -135,7 +135,7 @@ impl CellStore {
 
     /// The hooks of the current leadership; empty if this node does not lead.
     pub(crate) fn hooks(&self) -> CellHooks {
-        self.leadership.read().as_ref().map(|leadership| leadership.hooks.clone()).unwrap_or_default()
+        self.leadership.read().as_ref().map_or_default(|leadership| leadership.hooks.clone())
     }
 
     /// Returns a refusal if the site is sealed, that is, closed for a move between cells.

@@ -225,7 +225,7 @@ impl EventRetention {
 
     /// The current epoch, or the default value if this node does not lead.
     pub(super) fn epoch(&self) -> LeaderEpoch {
-        self.numbers.read().lead.as_ref().map(|lead| lead.epoch).unwrap_or_default()
+        self.numbers.read().lead.as_ref().map_or_default(|lead| lead.epoch)
     }
 
     /// Turns on event storage for an observer, and returns the current leadership epoch. All events that this epoch

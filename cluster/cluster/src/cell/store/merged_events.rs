@@ -27,7 +27,7 @@ impl CellStore {
     /// lineage.
     pub(crate) fn event_id_scope(&self) -> u64 {
         let cluster = self.directory.get().and_then(|directory| directory.registry().cluster().ok());
-        let life = cluster.map(|cluster| cluster.life).unwrap_or_default();
+        let life = cluster.map_or_default(|cluster| cluster.life);
         let life = life.iter().take(8).fold(0, |half, byte| half << 8 | u64::from(*byte));
         match self.reader.cell() {
             FIRST_CELL => life,

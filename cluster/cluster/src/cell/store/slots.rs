@@ -1,7 +1,7 @@
 //! Home slots: the buckets into which twin ids hash. Each stores a version floor, and the number below which claims are
 //! void.
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Floor;
 use twin_core::record;
@@ -39,12 +39,15 @@ impl HomeSlotRow {
 pub(crate) struct VersionFloors {
     slots: Mutex<Vec<HomeSlotRow>>,
     /// Write-locked to void claims, and read-locked while a command is submitted under a claim.
-    claims: RwLock<()>,
+    claims: RecursiveRwLock<()>,
 }
 
 impl Default for VersionFloors {
     fn default() -> Self {
-        Self { slots: Mutex::new(vec![HomeSlotRow::default(); usize::from(HOME_SLOTS)]), claims: RwLock::default() }
+        Self {
+            slots: Mutex::new(vec![HomeSlotRow::default(); usize::from(HOME_SLOTS)]),
+            claims: RecursiveRwLock::default(),
+        }
     }
 }
 
@@ -100,7 +103,7 @@ impl VersionFloors {
     /// without calling `give`.
     pub(crate) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
         // Lock recursively, because the grain may reply inline, and the reply may submit another command.
-        let _claims = self.claims.read_recursive();
+        let _claims = self.claims.read();
         (number >= self.row(twin).claims_from).then(give)
     }
 

@@ -29,7 +29,7 @@ impl Nodes<'_> {
 
     /// The other nodes, starting with the node that this node heard from most recently.
     pub fn other_nodes(self) -> Vec<ClusterMember> {
-        let silences = self.0.cell.node.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();
+        let silences = self.0.cell.node.peers.as_ref().map_or_default(PeerLinks::silences);
         let mut nodes = self.0.cell.node().other_nodes();
         nodes.sort_by_key(|node| silences.get(&node.replica).copied().unwrap_or(Duration::MAX));
         nodes

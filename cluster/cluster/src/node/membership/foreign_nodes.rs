@@ -11,7 +11,7 @@ use super::participant::Membership;
 impl Membership {
     /// Members at whose addresses a node of another cluster answers.
     pub(crate) fn displaced(&self) -> Vec<ClusterMember> {
-        let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
+        let displaced = self.own.peers.as_ref().map_or_default(PeerLinks::displaced);
         self.others().into_iter().filter(|other| displaced.contains(&other.replica)).collect()
     }
 
@@ -23,6 +23,6 @@ impl Membership {
         if !self.others().is_empty() {
             return BTreeSet::new();
         }
-        self.own.peers.as_ref().map(PeerLinks::called_by_foreign_nodes).unwrap_or_default()
+        self.own.peers.as_ref().map_or_default(PeerLinks::called_by_foreign_nodes)
     }
 }

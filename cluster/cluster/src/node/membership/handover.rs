@@ -135,15 +135,15 @@ impl Membership {
     /// Whether the node's disk is so much slower than another node's that the node would give up the leadership again
     /// if it were made leader.
     pub(crate) fn has_slow_disk(&self, replica: ReplicaId) -> bool {
-        let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
+        let mut conditions = self.own.peers.as_ref().map_or_default(PeerLinks::conditions);
         conditions.insert(self.own.replica, self.condition.get());
         is_slow(&conditions, replica)
     }
 
     /// Chooses the node that would take over leadership.
     pub(super) fn successor(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<SuccessorCandidate, Refusal> {
-        let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
-        let conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
+        let drained = self.own.peers.as_ref().map_or_default(PeerLinks::drained);
+        let conditions = self.own.peers.as_ref().map_or_default(PeerLinks::conditions);
         let next = successor(&raft.metrics().borrow_watched(), wanted, &drained, &conditions);
 
         next.ok_or_else(|| {

@@ -240,7 +240,7 @@ fn members(
         preferred: None,
         distances: Distances::new(),
         voters,
-        learners: config.learner_ids().collect(),
+        learners: config.non_write_voter_ids().collect(),
         current: current.map(|(replica, _)| *replica).chain([metrics.id]).collect(),
         changes: metrics.membership_config != metrics.committed_membership_config,
         unfinished: VoterSets::of(metrics).unfinished().cloned(),
@@ -274,7 +274,7 @@ impl Membership {
             };
 
             let _changing = self.changing_voters.lock().await;
-            let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
+            let drained = self.own.peers.as_ref().map_or_default(PeerLinks::drained);
             let now = self.clock.monotonic();
             let Ok(cluster) = self.directory.cluster() else { continue };
             let members = RaftMembers {

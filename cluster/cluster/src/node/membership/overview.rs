@@ -182,10 +182,10 @@ impl Membership {
         let last_log = metrics.last_log_index.unwrap_or_default();
         let now = self.clock.monotonic();
         let me = self.own_member();
-        let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
-        let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
+        let drained = self.own.peers.as_ref().map_or_default(PeerLinks::drained);
+        let mut conditions = self.own.peers.as_ref().map_or_default(PeerLinks::conditions);
         conditions.insert(metrics.id, self.condition.get());
-        let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
+        let displaced = self.own.peers.as_ref().map_or_default(PeerLinks::displaced);
 
         // `present` collects the voters that are able to take part in commits.
         let mut nodes = Vec::new();

@@ -135,7 +135,7 @@ impl CellDirectory {
         }
 
         let founder = nodes.iter().find(|(_, node)| Some(&node.replica) == voters.first());
-        let zone = founder.map(|(_, node)| node.zone.clone()).unwrap_or_default();
+        let zone = founder.map_or_default(|(_, node)| node.zone.clone());
         Ok(CellRow {
             cell: self.last_cell()?.next(),
             home: false,

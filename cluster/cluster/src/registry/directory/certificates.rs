@@ -143,6 +143,6 @@ impl CellDirectory {
     pub(crate) fn device_credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let key = cluster_family::device_certificate(device);
         let row = self.get::<DeviceCertificateRow>(Family::Cluster, &key, "certificate")?;
-        Ok(row.map(DeviceCredentials::from).unwrap_or_default())
+        Ok(row.map_or_default(DeviceCredentials::from))
     }
 }

@@ -104,7 +104,7 @@ impl MemberLookup for MemberRoster {
     fn life(&self) -> ClusterIncarnation {
         match self.newer_than_rows() {
             Some(told) => told.life,
-            None => self.directory.cluster().map(|row| row.life).unwrap_or_default(),
+            None => self.directory.cluster().map_or_default(|row| row.life),
         }
     }
 

@@ -239,7 +239,7 @@ impl CellDirectory {
             return Err(Refusal::SiteDeleting { site: site.clone() });
         }
 
-        let since = latest.as_ref().map(|row| row.since).unwrap_or_default();
+        let since = latest.as_ref().map_or_default(|row| row.since);
         if let Some(row) = latest.clone().filter(MoveRow::is_under_way) {
             if row.step != MoveStep::Cancelling && row.to == to {
                 if row.by == by {

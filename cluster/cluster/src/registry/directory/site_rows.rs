@@ -71,7 +71,7 @@ impl CellDirectory {
     /// All sites that are being deleted.
     pub(crate) fn sites_being_deleted(&self) -> Result<Vec<SiteId>, Refusal> {
         let mut found = Vec::new();
-        self.each_site(|site, row| found.extend(Some(site).filter(|_| row.deleting)))?;
+        self.each_site(|site, row| found.extend(row.deleting.then_some(site)))?;
         Ok(found)
     }
 

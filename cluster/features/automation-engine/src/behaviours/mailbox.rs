@@ -195,7 +195,7 @@ impl Batch<'_> {
     fn incarnation_in(&self, site: &SiteId, twin: &TwinId) -> Incarnation {
         let row = self.runtime.context.reader.get(Family::Home, &home::key(twin)).ok().flatten();
         let row = row.and_then(|row| twin_rows::decode::<HomeRow>(RowKind::Home, &row).ok());
-        row.filter(|row| row.site == *site).map(|row| row.incarnation).unwrap_or_default()
+        row.filter(|row| row.site == *site).map_or_default(|row| row.incarnation)
     }
 }
 

@@ -251,7 +251,7 @@ impl SiteRows<'_> {
         for of_tenure in points.chunk_by(|one, next| timeline.0.len() == 1 || index(one) == index(next)) {
             let at = index(&of_tenure[0]);
             let limits = |end| self.definitions.limit_history(self.series, self.site, twin, end);
-            let new = || Readings::new(timeline.0.get(at).map(limits).unwrap_or_default(), self.time.end);
+            let new = || Readings::new(timeline.0.get(at).map_or_default(limits), self.time.end);
             let readings = self.readings.entry((twin.clone(), at)).or_insert_with(new);
             let before = readings.days.len() + readings.runs();
             readings.add(self.period, of_tenure.iter().copied());

@@ -84,7 +84,7 @@ impl ChangePlan {
 
     /// The contents that the patch of `desired` names.
     pub(crate) fn contents(&self) -> BTreeSet<ContentId> {
-        self.desired.as_ref().map(names_in_value).unwrap_or_default()
+        self.desired.as_ref().map_or_default(names_in_value)
     }
 
     /// The plan's conditions, each with the name of its member in the REST API.

@@ -19,7 +19,7 @@ use crate::polling::connected;
 use crate::world::World;
 
 /// The interval between readings, which is also the step of the series.
-const STEP: Duration = Duration::from_secs(30 * 60);
+const STEP: Duration = Duration::from_mins(30);
 /// Tolerance for timestamps, since real time passes while the boxes report the same reading one after another.
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 

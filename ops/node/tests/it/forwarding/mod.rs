@@ -96,7 +96,7 @@ impl NodeRouting for Link {
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         assert_eq!(*to, n1());
         self.opened.fetch_add(1, Ordering::Relaxed);
-        let loses = self.losing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        let loses = self.losing.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
         let after_loss = self.after_loss.lock().take_if(|_| loses);
         if let Some(active) = after_loss {
             *self.active.lock() = active;

@@ -200,7 +200,7 @@ async fn each_reading_is_reported_for_its_place_and_day_or_lies_in_a_restores_ga
             }
             0..3 => run.measure(),
             3..8 => run.operate(step),
-            8 => run.clock.0.advance(Duration::from_secs(86_400)),
+            8 => run.clock.0.advance(Duration::from_hours(24)),
             _ => run.deliver().await,
         }
     }

@@ -195,10 +195,10 @@ async fn roles_combine_per_site_and_links_and_sessions_expire() {
     manager.get("token").expect(401);
     let manager = person(&admin, &mailbox, "lyon@chain.example");
     let late = code_for(&admin, &mailbox, "lyon@chain.example");
-    clock.0.advance(Duration::from_secs(16 * 60));
+    clock.0.advance(Duration::from_mins(16));
     assert_eq!(refused(|| post_without_token(&admin, "/console/token", &late), 401), "code-over");
     answered(|| manager.get("token"), &[200]);
-    clock.0.advance(Duration::from_secs(12 * 3600));
+    clock.0.advance(Duration::from_hours(12));
     assert_eq!(refused(|| manager.get("token"), 401), "unauthorized");
     world.node.shutdown().await;
 }

@@ -37,7 +37,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let twin = twin_id(&request)?;
     let site = document_of(&rest, &twin, TwinCommand::Read, 0).await?.0.site;
 
-    let sender = Some(rest.cluster.name_of(&admitted(&rest, &request)?)).filter(|_| sends);
+    let sender = sends.then_some(rest.cluster.name_of(&admitted(&rest, &request)?));
     let notification = rest.cluster.automation().notification(&site)?;
     let test = Box::pin(notification.test_alarms(&site, &twin, sender)).await?;
 

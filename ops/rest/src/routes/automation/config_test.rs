@@ -264,7 +264,7 @@ async fn test_definition(
     Ok(TestedItem {
         changes_secrets: before.as_ref().is_some_and(|before| secrets(before) != secrets(&after)),
         kept_secrets: kept_secrets(body, &after),
-        before: before.map(|before| json_value(&before.body)).unwrap_or_default(),
+        before: before.map_or_default(|before| json_value(&before.body)),
         after: json_value(&after.body),
         ..TestedItem::default()
     })
@@ -277,7 +277,7 @@ fn test_site(site: &Value, now: WallTime) -> Result<TestedItem, HttpProblem> {
     let site = parse_site(text("site").unwrap_or_default())?;
     given.get("title").map(title).transpose()?;
     given.get("calendar").map(|calendar| CalendarChange::parse(calendar, String::new(), now)).transpose()?;
-    let profile = ProfileChange::parse(&given)?.map(ProfileChange::into_members).unwrap_or_default();
+    let profile = ProfileChange::parse(&given)?.map_or_default(ProfileChange::into_members);
     if let Some(serial) = text("serial") {
         check_serial(serial).map_err(|rule| invalid("/serial", rule))?;
         let gateway = GatewayId { site, name: parse_gateway(text("gateway").unwrap_or_default())? };

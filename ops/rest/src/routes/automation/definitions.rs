@@ -363,7 +363,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         warnings,
         ..DefinitionBody::new(&outcome.definition, &cells)
     };
-    let to = body.endpoint.map(|endpoint| format!(", to {endpoint}")).unwrap_or_default();
+    let to = body.endpoint.map_or_default(|endpoint| format!(", to {endpoint}"));
     audit_detail(&request, format!("revision {}{to}", body.revision));
     json(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }, &body)
 }

@@ -32,8 +32,7 @@ struct Table<'a> {
 impl Table<'_> {
     fn add(&mut self, kind: &str, row: &Row<'_>) {
         let [id, title, name, by, note] = [self.device[0], self.device[1], row.name, row.by, row.note].map(csv_field);
-        let range =
-            [row.range.0, row.range.1].map(|bound| bound.map(|bound| bound.to_string()).unwrap_or_default()).join(",");
+        let range = [row.range.0, row.range.1].map(|bound| bound.map_or_default(|bound| bound.to_string())).join(",");
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{kind},{id},{title},{},{},{range},{name},{by},{note}\r\n", row.from, row.until);
     }

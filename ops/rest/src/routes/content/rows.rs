@@ -85,7 +85,7 @@ pub(crate) struct ContentBody {
 
 impl From<ContentInfo> for ContentBody {
     fn from(info: ContentInfo) -> Self {
-        let suffix = info.name.as_ref().map(|name| format!("/{name}")).unwrap_or_default();
+        let suffix = info.name.as_ref().map_or_default(|name| format!("/{name}"));
         Self {
             sha256: info.id.to_string(),
             reference: format!("{NAME_PREFIX}{}{suffix}", info.id),

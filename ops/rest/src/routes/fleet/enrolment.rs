@@ -202,7 +202,7 @@ async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let serial = required_text(&given, "serial")?.to_owned();
     let replaces = flag(&given, "replace")?;
     let gateway = GatewayId { site, name };
-    let with_key = key.map(|key| format!(", with key {}", hex(&key))).unwrap_or_default();
+    let with_key = key.map_or_default(|key| format!(", with key {}", hex(&key)));
     let replacing = if replaces { ", replacing" } else { "" };
     audit_detail(&request, format!("box {serial:.64} as gateway {gateway}{with_key}{replacing}"));
     let changed = fleet(&rest)?.accept(Acceptance { serial, gateway, key, replaces }).await?;

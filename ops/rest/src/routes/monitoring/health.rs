@@ -81,7 +81,7 @@ async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
 
     let conflict = rest.cluster.node()?.address_conflict();
     if let Some(AddressConflict::Callers { is_empty: true, .. }) = &conflict {
-        let detail = conflict.map(|conflict| format!("{conflict}: {}", conflict.remedy())).unwrap_or_default();
+        let detail = conflict.map_or_default(|conflict| format!("{conflict}: {}", conflict.remedy()));
         let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
         return Err(problem.retry_after(READY_RETRY_AFTER));
     }

@@ -284,7 +284,7 @@ fn describe_request(given: &Members) -> String {
     let mut asked = asked
         .into_iter()
         .filter_map(|(called, value)| match value? {
-            Value::Null => Some(format!("{called} any")).filter(|_| called == "proxy"),
+            Value::Null => (called == "proxy").then(|| format!("{called} any")),
             value => Some(format!("{called} {}", value.as_str()?)),
         })
         .collect::<Vec<_>>();

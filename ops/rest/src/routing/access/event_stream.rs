@@ -97,7 +97,7 @@ impl FilteredSubscription {
         if let Some(reset) = reset {
             // Use ring sequence number 0, from which no stream can resume. An observer that disconnects before the
             // replay ends then gets another `reset`.
-            let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
+            let life = begun_at.kept.map_or_default(|kept| kept.life);
             at = EventId {
                 number: 0,
                 kept: Some(StoredEventCursor { life, no: heard.unwrap_or_default() }),

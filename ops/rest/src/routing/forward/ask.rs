@@ -45,7 +45,7 @@ async fn exchange(
     to: &ClusterMember,
     target: &str,
 ) -> Result<(StatusCode, Vec<u8>), String> {
-    let token = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+    let token = request.headers().get(AUTHORIZATION).map_or_default(HeaderValue::as_bytes);
     let asked = Request::get(target).header(header::HOST, "node").header(header::AUTHORIZATION, token);
     let asked =
         asked.body(ForwardedRequestBody::new(&HeaderMap::new(), Payload::None)).map_err(|error| error.to_string())?;

@@ -187,7 +187,7 @@ pub(crate) async fn ask_cell_once(
         return Err("the cell has no known leader".to_owned().into());
     };
 
-    let token = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+    let token = request.headers().get(AUTHORIZATION).map_or_default(HeaderValue::as_bytes);
     let mut sent = match &asked.body {
         None => Request::get(&asked.target),
         Some(_) if asked.headers.iter().any(|(name, _)| *name == "content-type") => Request::post(&asked.target),

@@ -50,8 +50,7 @@ pub(in crate::commands) fn run(
                 None => {}
             }
 
-            let taken =
-                selector.as_deref().map(|selector| describe_takeovers(client, &name, selector)).unwrap_or_default();
+            let taken = selector.as_deref().map_or_default(|selector| describe_takeovers(client, &name, selector));
             if let Some(selector) = selector {
                 body["where"] = selector.into();
             }

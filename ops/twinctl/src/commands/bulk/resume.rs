@@ -52,7 +52,7 @@ impl BulkResumeState {
     fn way_on(&self) -> String {
         let at = if self.is_recoded { 1 } else { self.next.at };
         let command = if self.word == "imported" { "twin import" } else { "twin apply" };
-        let run = self.run.map(|run| format!(" --run {}", run.from(at))).unwrap_or_default();
+        let run = self.run.map_or_default(|run| format!(" --run {}", run.from(at)));
         let (unit, option) = if self.has_lines { ("line", "-n") } else { ("byte", "-c") };
         if self.file == Path::new("-") {
             format!("twinctl {command} -{run} with the input starting at {unit} {at}")

@@ -68,7 +68,7 @@ impl RetryBudget {
     fn given_up(&mut self, failure: CommandError) -> CommandError {
         let CommandError::Unreachable { url, reason, was_sent } = failure else { return failure };
         let seconds = BULK_PATIENCE.as_secs();
-        let told = self.told.take().map(|told| format!("; last response from the node: {told}")).unwrap_or_default();
+        let told = self.told.take().map_or_default(|told| format!("; last response from the node: {told}"));
         let reason = format!("{reason}; gave up after {seconds} s without progress{told}");
         CommandError::Unreachable { url, reason, was_sent }
     }

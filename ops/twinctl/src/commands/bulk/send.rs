@@ -206,7 +206,7 @@ impl<'a> BulkFileSender<'a> {
             waiting = again.items.into_iter().chain(waiting).collect();
             if let Some(failure) = broken {
                 // Retries preserve the file's order, so the front item is the earliest without an outcome.
-                let place = waiting.front().map(|item| item.place).unwrap_or_default();
+                let place = waiting.front().map_or_default(|item| item.place);
                 self.patience.wait(failure, |line| progress.say(line)).map_err(|why| BulkSendAbort { place, why })?;
             }
         }

@@ -35,7 +35,7 @@ pub(super) type Problems = Vec<(Place, String)>;
 /// Converts a table's problem into a folder problem, with its file and line.
 pub(super) fn located(file: &Path, problem: ListProblem) -> (Place, String) {
     let column = problem.column.filter(|column| !problem.detail.starts_with(&**column));
-    let column = column.map(|column| format!("{column}: ")).unwrap_or_default();
+    let column = column.map_or_default(|column| format!("{column}: "));
     (Place(file.to_owned(), problem.line.unwrap_or(0)), column + &problem.detail)
 }
 

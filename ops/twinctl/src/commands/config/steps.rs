@@ -339,7 +339,7 @@ impl Step {
                     .to_string(),
             );
         }
-        let discards = discards.map(|what| format!(" (discards {what})")).unwrap_or_default();
+        let discards = discards.map_or_default(|what| format!(" (discards {what})"));
         output::line(&printable(&format!("{sign} {}{discards}", self.subject)))?;
         self.details.iter().try_for_each(|line| output::line(&format!("    {}", printable(line))))
     }

@@ -49,7 +49,7 @@ fn check_risks(findings: &mut DoctorFindings, cells: &[Cell], balance: Option<&B
             "to survive that, run nodes in three zones that are less than 5 ms apart, and turn balancing on once";
         findings.add(FindingSeverity::Warning, "cells", &found, remedy)?;
     }
-    for found in balance.map(cluster::lacks).unwrap_or_default() {
+    for found in balance.map_or_default(cluster::lacks) {
         let remedy =
             "give all nodes the same flags: balancing gives this node no site that needs them, but a failover may";
         findings.add(FindingSeverity::Warning, "nodes", &found, remedy)?;

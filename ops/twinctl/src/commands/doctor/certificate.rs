@@ -66,7 +66,7 @@ fn served(base: &str, roots: &[CertificateDer<'static>]) -> Option<CertificateDe
     let address = (host.as_str(), uri.port_u16().unwrap_or(443)).to_socket_addrs().ok()?.next()?;
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots.iter().cloned());
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider())
         .with_safe_default_protocol_versions()
         .ok()?
         .with_root_certificates(store)

@@ -119,7 +119,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
 /// Fetches a node's `/metrics`. Returns an empty string on failure.
 fn metrics(client: &Client) -> String {
     let seen = client.inspect(ApiPath::root("metrics")).ok().filter(|seen| seen.status == StatusCode::OK);
-    seen.map(|seen| seen.body).unwrap_or_default()
+    seen.map_or_default(|seen| seen.body)
 }
 
 /// Checks the node's clock skew. Correctness does not depend on clocks, but people read the timestamps. `whose`

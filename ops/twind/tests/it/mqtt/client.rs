@@ -74,7 +74,12 @@ impl Client {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();
         let (chain, key) = certificate.identity();
-        let config = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap();
+        let config = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)
+            .unwrap();
         Self::connect_with(node, config)
     }
 

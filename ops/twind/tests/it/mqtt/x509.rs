@@ -93,7 +93,7 @@ fn version_1(key: &KeyPair) -> Vec<u8> {
 fn version_1_certificate_authenticates_only_with_its_private_key() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
-    let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let [key, other_key] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let der = version_1(&key);
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(&der));
     let (status, body) =
@@ -102,7 +102,8 @@ fn version_1_certificate_authenticates_only_with_its_private_key() {
     let config = |version, key: &KeyPair| {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();
-        let builder = ClientConfig::builder_with_protocol_versions(&[version]);
+        let builder = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider());
+        let builder = builder.with_protocol_versions(&[version]).unwrap();
         let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
         let key = builder.crypto_provider().key_provider.load_private_key(key).unwrap();
         let identity = SingleCertAndKey::from(CertifiedKey::new(vec![der.clone().into()], key));

@@ -67,7 +67,7 @@ fn run_first_store(agent: &Agent, minute: u64) {
 #[twin_sim_kernel::test]
 #[ignore = "takes five minutes in an optimised build"]
 fn three_days_of_a_healthy_chain_send_no_e_mail() {
-    twin_sim_kernel::set_time_limit(Duration::from_secs(73 * 3600));
+    twin_sim_kernel::set_time_limit(Duration::from_hours(73));
     scenario(Plan { nodes: 1, delivery_speedup: 1, ..Plan::default() }, |world| {
         set_deadline(Deadline::After(Duration::from_secs(60)));
         apply(world, "", "store-1,fridge-probe1,\n");

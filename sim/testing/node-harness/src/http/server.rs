@@ -106,6 +106,6 @@ impl Received {
 ///
 /// Without a `body` there is no `Content-Length`: whatever the server writes next is the body.
 pub fn response_text(status: &str, headers: &str, body: Option<&str>) -> String {
-    let length = body.map(|body| format!("Content-Length: {}\r\n", body.len())).unwrap_or_default();
+    let length = body.map_or_default(|body| format!("Content-Length: {}\r\n", body.len()));
     format!("HTTP/1.1 {status}\r\n{headers}{length}Connection: close\r\n\r\n{}", body.unwrap_or_default())
 }

@@ -233,7 +233,7 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
 
     let mut items = Vec::with_capacity(count);
     let mut item_at = HEAD_BYTES as u64;
-    for row in table.chunks_exact(ITEM_BYTES) {
+    for row in table.as_chunks::<ITEM_BYTES>().0 {
         let small = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| row[at + byte]));
         let Some(kind) = JournalItemKind::of(row[0]) else { return Ok(None) };
         let index = u64::from_be_bytes(std::array::from_fn(|byte| row[5 + byte]));

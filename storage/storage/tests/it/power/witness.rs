@@ -90,7 +90,7 @@ impl Witness {
     /// Records a new state, from an applied entry (whose append was acknowledged) or from a snapshot that is about to
     /// be installed.
     pub(crate) fn state(&mut self, applied: LogId, sure: bool, change: impl FnOnce(&mut Rows)) {
-        let mut rows = self.states.last().map(|state| state.rows.clone()).unwrap_or_default();
+        let mut rows = self.states.last().map_or_default(|state| state.rows.clone());
         change(&mut rows);
         self.states.push(State { applied: Some(applied), rows, sure });
     }

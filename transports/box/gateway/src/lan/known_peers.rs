@@ -132,7 +132,7 @@ impl NeighboursFile {
         let file = path.as_deref().and_then(read);
         let names_site = file.as_ref().is_none_or(|file| file.site.is_some());
         let of_site = file.filter(|file| file.site.as_ref().is_none_or(|named| *named == site));
-        Self { path, site, names_site, kept: of_site.map(StoredNeighbours::from).unwrap_or_default() }
+        Self { path, site, names_site, kept: of_site.map_or_default(StoredNeighbours::from) }
     }
 
     pub(super) fn kept(&self) -> StoredNeighbours {

@@ -184,7 +184,7 @@ impl LanState {
     /// Returns the direct link, if other gateways can be relayed over it.
     pub(super) fn carrier(&self) -> Option<&ProxyUplink> {
         match self.session.as_ref()? {
-            SessionKind::Own(carrier) => Some(carrier).filter(|_| self.has_uplink_state),
+            SessionKind::Own(carrier) => self.has_uplink_state.then_some(carrier),
             SessionKind::Carried => None,
         }
     }

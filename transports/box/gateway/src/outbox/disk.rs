@@ -109,3 +109,20 @@ impl OutboxDisk for DirectoryDisk {
         self.directory.join(OUTBOX_FILE)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outbox::kept_file::MinLengthFile;
+
+    #[test]
+    fn second_gateway_cannot_truncate_an_outbox_that_is_being_created() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DirectoryDisk::new(directory.path());
+        let (file, _) = disk.open().unwrap();
+        let _first = redb::Builder::new().create_with_backend(MinLengthFile::new(file).unwrap()).unwrap();
+
+        assert_eq!(disk.open().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_ne!(std::fs::metadata(disk.new_path()).unwrap().len(), 0);
+    }
+}

@@ -408,7 +408,8 @@ mod tests {
             if empty {
                 assert_eq!(std::fs::metadata(&path).unwrap().len(), 0);
             } else {
-                let txn = Database::open(&path).unwrap().begin_read().unwrap();
+                let db = Database::open(&path).unwrap();
+                let txn = db.begin_read().unwrap();
                 assert_eq!(txn.list_tables().unwrap().count(), 1);
                 assert_eq!(txn.open_table(OTHER).unwrap().get("key").unwrap().unwrap().value(), 7);
             }

@@ -71,7 +71,7 @@ impl KnownNodes {
     pub(crate) fn owner(&self, credentials: &Credentials) -> OwnerOrder {
         let mut kept = self.kept.owner.iter();
         let its = kept.find(|owner| owner.site == credentials.site && owner.product_key == credentials.product_key);
-        its.map(|owner| owner.order).unwrap_or_default()
+        its.map_or_default(|owner| owner.order)
     }
 
     pub(crate) fn nodes(&self) -> &[String] {

@@ -23,7 +23,7 @@ async fn heartbeats_carry_backlog_load_link_power_and_signal() {
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
-    let health = || node.world.heartbeat().map(|heartbeat| heartbeat.health).unwrap_or_default();
+    let health = || node.world.heartbeat().map_or_default(|heartbeat| heartbeat.health);
     until("a heartbeat with what the system and QUIC tell", || {
         let health = health();
         health.round_trip_us.is_some_and(|us| us > 0) && health.packets_sent.is_some_and(|sent| sent > 0)

@@ -20,7 +20,7 @@ impl Definitions {
         site: &SiteId,
         values: impl Iterator<Item = &'a mut Value>,
     ) -> Option<String> {
-        let tags = self.sites.as_ref().map(|lookup| lookup.0(site.as_str()).tags).unwrap_or_default();
+        let tags = self.sites.as_ref().map_or_default(|lookup| lookup.0(site.as_str()).tags);
         let mut missing = None;
         values.for_each(|value| expand(value, &tags, &mut missing));
         missing

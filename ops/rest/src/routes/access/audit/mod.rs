@@ -157,8 +157,8 @@ async fn page_of(
     node: &ClusterMember,
     before: Option<u64>,
 ) -> Result<PageBody, String> {
-    let kind = kind.map(|kind| format!("&kind={}", kind.as_str())).unwrap_or_default();
-    let before = before.map(|before| format!("&before={before}")).unwrap_or_default();
+    let kind = kind.map_or_default(|kind| format!("&kind={}", kind.as_str()));
+    let before = before.map_or_default(|before| format!("&before={before}"));
     let target = format!("/api/v1/audit?{NODE}={}&limit={limit}{kind}{before}", percent_encode(&node.name));
     let answer = ask(rest, request, node, &target).await?;
     serde_json::from_slice(&answer).map_err(|error| error.to_string())

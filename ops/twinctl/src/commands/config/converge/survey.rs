@@ -151,7 +151,7 @@ impl<'a> Survey<'a> {
     pub(super) fn compare(&mut self, twin: &Twin, mut start: Values, row: Option<&'a DeviceRow>) -> Members {
         let target = self.target;
         let place = row.map_or(&target.settings.place, |row| &row.place);
-        let cells = |field| row.map(|row| row.members(field)).unwrap_or_default();
+        let cells = |field| row.map_or_default(|row| row.members(field));
         let offset = Some(cells(Field::Offset)).filter(|offset| !offset.is_empty());
         let cells = Values { tags: cells(Field::Tag), desired: cells(Field::Desired), ..Values::default() };
 

@@ -80,7 +80,7 @@ fn waiting_device_has_a_reason_in_the_status_and_is_logged_once() {
     let why = |bench: &mut Bench| {
         bench.now += WAIT_TOLD_AFTER;
         bench.core.next_heartbeat(bench.now);
-        bench.core.status(bench.now).waiting.first().map(|waiting| waiting.why.clone()).unwrap_or_default()
+        bench.core.status(bench.now).waiting.first().map_or_default(|waiting| waiting.why.clone())
     };
     let credit = Some(FirstCredit { state: 1, telemetry: 1, alarms: 1 });
     let session = SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false };
