@@ -10,8 +10,6 @@ DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients c
 
 install_debian_packages() {
     local package missing=()
-    # For Azure's Node.js SDKs. An npm from elsewhere is kept.
-    if ! command -v npm >/dev/null; then DEBIAN_PACKAGES+=(npm); fi
     for package in "${DEBIAN_PACKAGES[@]}"; do
         dpkg -s "$package" >/dev/null 2>&1 || missing+=("$package")
     done
@@ -42,7 +40,7 @@ make_venv() {
 install_node_packages() {
     local folder=$1 pins=$2
     if ! command -v npm >/dev/null; then
-        echo "there is no npm here (Debian: npm)"
+        echo "there is no npm here: install Node.js 26"
         return 1
     fi
     if cmp -s "$pins/package-lock.json" "$folder/installed"; then return; fi

@@ -24,7 +24,6 @@ const add = async (context) => {
   return count;
 };
 const services = [restate.object({ name: 'counter', handlers: { add } })];
-if (!Promise.withResolvers) throw new Error('the SDK needs Node.js 22');
 const logger = ({ level }, ...values) => level === 'error' && console.error(...values);
 createServer(restate.createEndpointHandler({ services, logger })).listen(Number(process.argv[2]), '127.0.0.1');
 ";

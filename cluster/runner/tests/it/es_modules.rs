@@ -107,7 +107,7 @@ fn build(command: &mut Command) {
 async fn a_typescript_bundle_with_an_npm_library_runs_and_its_errors_name_the_source_line() {
     let Some(packages) = node_modules() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let source = "import { z } from 'zod';
+    let source = "import * as z from 'zod';
         const Order = z.object({ count: z.number().int().positive() });
         interface Input { call: { payload: unknown }; desired: { price: number } }
         export function price({ call, desired }: Input) {

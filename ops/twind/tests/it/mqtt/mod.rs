@@ -58,6 +58,11 @@ fn unused_host() -> String {
     format!("127.{}.{}.{}", 1 + process / 250 % 250, process % 250, 1 + number)
 }
 
+/// A name for a node's address, which `host_names.js` resolves. Node.js refuses an IP address as a TLS server name.
+fn name_of(host: &str) -> String {
+    format!("{host}.test")
+}
+
 impl Node {
     pub fn start(dir: &Path) -> Self {
         Self::start_at(dir, unused_host(), &[])
@@ -75,7 +80,8 @@ impl Node {
     /// Like [`Self::start_at`], for any build of `twind`.
     fn start_program(program: &Path, dir: &Path, host: String, more: &[&str]) -> Self {
         let addr = format!("{host}:8883");
-        let flags = [&["--mqtt", &addr, "--tls-name", &host], more].concat();
+        let name = name_of(&host);
+        let flags = [more, &["--mqtt", &addr, "--tls-name", &host, "--tls-name", &name]].concat();
         let twind = Twind::start_program(program, dir, &free_local().to_string(), &flags, Stdio::null());
         Self { twind, host, dir: dir.to_owned() }
     }

@@ -13,12 +13,12 @@ use twin_gateway::{Gateway, Options};
 use twin_node_harness::Process;
 use twin_testkit::blocking::wait_for;
 
-use super::Node;
 use super::azure_by_hand::token;
 use super::certificate::{Authority, Certificate};
 use super::client::Client;
 use super::sdk::{node_js_with, python_with};
 use super::standby::two;
+use super::{Node, name_of, unused_host};
 use crate::cluster::three::twinctl;
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::restored::{back_up, restore};
@@ -45,7 +45,7 @@ fn add_twin(node: &Node, id: &str, site: &str) {
 
 /// Connects to the provisioning service, and returns the CONNACK's code.
 fn connect_dps(client: &mut Client, id: &str, key: Option<&str>) -> u8 {
-    let password = key.map(|key| token(key, &format!("0ne0/registrations/{id}"), 4_000_000_000)).unwrap_or_default();
+    let password = key.map_or_default(|key| token(key, &format!("0ne0/registrations/{id}"), 4_000_000_000));
     client.sign_in_as(id, &format!("0ne0/registrations/{id}/api-version=2019-03-31"), &password, true)[1]
 }
 
@@ -54,13 +54,15 @@ fn is_admitted_by_key(node: &Node, id: &str) -> bool {
 }
 
 /// Runs an SDK from a device's first boot to its first report, once each with a group key, a certificate from a group
-/// CA, and an individual key.
-fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str) {
+/// CA, and an individual key. `hub_of` turns the node's address into the hub that the device is given.
+fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str, hub_of: fn(&str) -> String) {
     let dir = tempfile::tempdir().unwrap();
     if sdk().is_none() {
         return;
     }
-    let node = Node::start(&dir.path().join("data"));
+    let host = unused_host();
+    let hub = hub_of(&host);
+    let node = Node::start_at(&dir.path().join("data"), host, &["--tls-name", &hub]);
     let authority = Authority::new("factory");
     std::fs::write(dir.path().join("ca.pem"), &authority.pem).unwrap();
     std::fs::write(dir.path().join("group.key"), STANDARD.encode(GROUP_KEY) + "\r\n").unwrap();
@@ -77,15 +79,12 @@ fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str) {
     add_twin(&node, "fridge-2", "store-2");
     let boot = |id: &str, secret: &[&str]| {
         let mut command = sdk().unwrap();
-        command
-            .arg(format!("{}/tests/it/mqtt/{script}", env!("CARGO_MANIFEST_DIR")))
-            .arg(&node.host)
-            .arg(node.ca_file());
+        command.arg(format!("{}/tests/it/mqtt/{script}", env!("CARGO_MANIFEST_DIR"))).arg(&hub).arg(node.ca_file());
         // The provisioning client for Node.js has no option for a CA certificate, so pass it through the environment.
         command.env("NODE_EXTRA_CA_CERTS", node.ca_file());
         let output = command.arg(id).args(secret).output().unwrap();
         assert!(output.status.success(), "{id}: {}", String::from_utf8_lossy(&output.stderr));
-        assert_eq!(node.reported(id)["hub"], node.host, "{id}");
+        assert_eq!(node.reported(id)["hub"], hub, "{id}");
     };
     boot("fridge-1", &[&derived_key("fridge-1")]);
     let certificate = authority.issue(dir.path(), "fridge-2", |_| ());
@@ -95,12 +94,12 @@ fn first_boots(sdk: impl Fn() -> Option<Command>, script: &str) {
 
 #[test]
 fn the_python_sdk_provisions_and_reports() {
-    first_boots(|| python_with("azure.iot.device").map(Command::new), "azure_first_boot.py");
+    first_boots(|| python_with("azure.iot.device").map(Command::new), "azure_first_boot.py", str::to_owned);
 }
 
 #[test]
 fn the_nodejs_sdk_provisions_and_reports() {
-    first_boots(|| node_js_with("azure-iot-provisioning-device-mqtt"), "azure_first_boot.js");
+    first_boots(|| node_js_with("azure-iot-provisioning-device-mqtt"), "azure_first_boot.js", name_of);
 }
 
 #[test]

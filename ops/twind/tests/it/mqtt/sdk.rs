@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use twin_node_harness::Process;
 use twin_visible_skip::skipped;
 
-use super::Node;
 use super::certificate::Certificate;
+use super::{Node, name_of};
 
 const AZURE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_device.py");
 const AZURE_NODE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_device.js");
 const AWS_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/aws_client.py");
 const AWS_NODE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/aws_firmware.js");
+const HOST_NAMES_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/host_names.js");
 /// Timeout for reading each line of output from the SDK's process.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -41,6 +42,7 @@ fn python(variable: &str, module: &str, sdk: &str) -> Option<String> {
 pub fn node_js_with(package: &str) -> Option<Command> {
     let node = || {
         let mut command = Command::new("node");
+        command.args(["--require", HOST_NAMES_SCRIPT]);
         if let Ok(folder) = std::env::var("TWINMESH_AZURE_NODE") {
             command.env("NODE_PATH", format!("{folder}/node_modules"));
         }
@@ -105,7 +107,7 @@ impl Device {
     /// Starts a device that uses the SDK for Node.js.
     pub fn start_node(node: &Node, id: &str, key: &str) -> Option<Self> {
         let mut command = node_js_with("azure-iot-device-mqtt")?;
-        let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host);
+        let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", name_of(&node.host));
         command.args([AZURE_NODE_SCRIPT, &connection]).arg(node.ca_file());
         Some(Self::run(command))
     }
@@ -129,7 +131,7 @@ impl Device {
     /// Starts an AWS thing that uses version 1 of AWS's SDK for Node.js.
     pub fn start_aws_node(node: &Node, thing: &str, certificate: &Certificate) -> Option<Self> {
         let mut command = node_js_with("aws-iot-device-sdk")?;
-        command.args([AWS_NODE_SCRIPT, &node.host]).arg(node.ca_file()).arg(thing);
+        command.args([AWS_NODE_SCRIPT, &name_of(&node.host)]).arg(node.ca_file()).arg(thing);
         command.args([&certificate.file, &certificate.key_file]);
         Some(Self::run(command))
     }
