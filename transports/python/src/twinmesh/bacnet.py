@@ -56,7 +56,7 @@ class Controller:
     is_in_doubt: bool = False
     ignored: int = 0
     lacks_multiple: bool = False
-    # Objects that answer with Null or another type. They get single reads, since bacpypes3 fails a whole response for one such value.
+    # Objects that answer with Null or another type. They get single reads, since bacpypes3 logs a warning for each one in a multiple read.
     odd_sources: set[str] = field(default_factory=set)
 
     def note(self, is_multiple: bool, has_responded: bool) -> None:
@@ -186,15 +186,15 @@ class Bacnet(Driver):
             try:
                 return await send(IPv4Address("{}:{}".format(*parse_address(device.address))), *arguments, **options)
             except ErrorRejectAbortNack as refusal:
-                if isinstance(refusal, AbortPDU) and refusal.reason == AbortReason.noResponse:
+                if isinstance(refusal, AbortPDU) and refusal.reason in (AbortReason.noResponse, AbortReason.tsmTimeout):
                     raise TimeoutError from None
                 # It is no `Exception`, so it would pass all handlers.
                 return refusal
             except Exception as error:
                 if send == self.application.write_property:
                     raise
-                # bacpypes3 has failed to decode a value, for which it has no single type of exception.
-                return Unknown(f"unexpected type ({error})")
+                # bacpypes3 has failed to decode a value, for which it has no single type of exception. Its message may begin with the object.
+                return Unknown(f"unexpected type ({str(error).rpartition(': ')[2]})")
 
         def finish(task: asyncio.Future[Any]) -> None:
             controller.note(send == self.application.read_property_multiple, not task.cancelled() and task.exception() is None)
@@ -220,7 +220,7 @@ class Bacnet(Driver):
             with suppress(TimeoutError, asyncio.TimeoutError):
                 found = await self.request(device, self.application.read_property_multiple, asked)
                 if isinstance(found, list):
-                    results |= {(str(source), str(name)): value for source, name, _, value in found}
+                    results |= {(str(source), str(name)): value for source, name, _, value in found if not isinstance(value, Exception)}
                 controller.lacks_multiple |= failure(found) in ("segmentation-not-supported", "buffer-overflow", "apdu-too-long", "unrecognized-service")
 
         for point in device.points:
