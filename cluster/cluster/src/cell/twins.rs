@@ -16,6 +16,7 @@ use super::handle::CellHandle;
 use super::id_checks::check_lists;
 use super::listing;
 use super::listing::{TwinPage, TwinQuery};
+use crate::feature::Nodes;
 use crate::run_blocking;
 
 impl CellHandle {
@@ -27,13 +28,31 @@ impl CellHandle {
         {
             Box::pin(check_lists(self, twin, site)).await?;
         }
+
+        let is_confined = matches!(command, TwinCommand::InSite { .. });
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |answer| {
             // The caller may have been cancelled. The command runs regardless.
             let _ = sender.send(answer);
         });
         self.submit(twin, command, bytes, reply);
-        receiver.await.unwrap_or_else(|_| Err(owner_changed()))
+        let answer = receiver.await.unwrap_or_else(|_| Err(owner_changed()));
+
+        if !is_confined && matches!(answer, Err(Refusal::NotFound { .. })) {
+            Box::pin(self.check_id_is_still_here(twin)).await?;
+        }
+        answer
+    }
+
+    /// Refuses if the id of a twin that this cell lacks has passed to another cell, where the twin may exist.
+    ///
+    /// A cell voids its claim before the id passes on, so only a void claim needs a current registry.
+    async fn check_id_is_still_here(&self, twin: &TwinId) -> Result<(), Refusal> {
+        let Some(claim) = self.node.registry.claim(twin)? else { return Ok(()) };
+        if self.store.by_claim(twin, claim.number, || ()).is_none() {
+            Nodes(&self.feature_context()).catch_up_registry().await?;
+        }
+        self.check_claim(twin, &mut TwinCommand::Read)
     }
 
     /// Runs commands on an existing twin in order, and returns their answers. Each command comes with its encoded size.

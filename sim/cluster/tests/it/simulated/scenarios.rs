@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
 use twin_sim_cluster::{Fault, Plan, Workload, run, scenario, start_agent};
-use twin_sim_kernel::{Disk, DiskState};
+use twin_sim_kernel::{Disk, DiskState, Link};
 use twin_workloads::ledger::{Deadline, report, retry, set_deadline};
 
 use super::controller::within;
@@ -34,6 +34,24 @@ fn new_nodes_start_again_after_a_power_cut() {
             assert!(certificate(node) == before, "n{} has lost its CA", node + 1);
             world.node(node).restart();
         }
+    });
+}
+
+#[twin_sim_kernel::test]
+fn a_cell_with_a_lagging_registry_does_not_deny_a_twin_that_took_over_its_id() {
+    scenario(Plan { cells: 2, ..Plan::default() }, |world| {
+        assert_eq!(world.leader(), 0);
+        world.office.put("twins/label-1", json!({"site": "store-1"}));
+        world.office.must("DELETE", "twins/label-1", Value::Null);
+        let read = || world.office.at(1).call("GET", "twins/label-1", Value::Null);
+        assert!(read().is_err_and(|error| error.is("twin-not-found")));
+
+        // n2 leads the cell of store-1, and learns late that the id has passed to another site.
+        let (n1, n2) = (world.node(0).host, world.node(1).host);
+        n1.set_link(n2, Link { delay: Duration::from_millis(200), ..Link::default() });
+        world.office.at(0).put("twins/label-1", json!({"site": "default"}));
+        assert_eq!(read().unwrap()["site"], "default");
+        n1.set_link(n2, Link::default());
     });
 }
 
