@@ -178,12 +178,19 @@ fn join(injection: &Injection, replaced: Option<&str>) {
 }
 
 /// Whether all cells have leaders, and all sites accept writes, within `SELF_HEALING_TIME`.
-fn heals(world: &World) -> bool {
+///
+/// A recovery may lose the twins of a site that had just moved in, so after one a site may also create its label anew.
+fn heals(world: &World, has_recovered: bool) -> bool {
     let has_leaders = || {
         let cells = world.office.attempt("GET", "cells", Value::Null);
         cells.is_ok_and(|cells| items(&cells["cells"]).iter().all(|cell| cell["leaderlessSeconds"].is_null()))
     };
-    let is_served = || world.testbed.stores.iter().all(|store| raise_price(world, store, 0).is_some());
+    let creates_label = |store: &str| {
+        let label = json!({"site": store, "desired": {"price": 0}});
+        has_recovered && world.office.attempt("PUT", &format!("twins/{store}-label"), label).is_ok()
+    };
+    let is_served =
+        || world.testbed.stores.iter().all(|store| raise_price(world, store, 0).is_some() || creates_label(store));
 
     let until = now() + SELF_HEALING_TIME;
     while now() < until {
@@ -197,8 +204,9 @@ fn heals(world: &World) -> bool {
 }
 
 fn follow_advice(world: &World) {
+    let mut has_recovered = false;
     for _ in 0..ADVICE_ROUNDS_MAX {
-        if heals(world) {
+        if heals(world, has_recovered) {
             return;
         }
 
@@ -215,13 +223,14 @@ fn follow_advice(world: &World) {
             event("advice followed");
             expect_progress();
             world.twinctl(command);
+            has_recovered |= command[1] == "recover";
         }
         if commands.iter().all(|command| command[0] != "cell") && remedies.iter().any(|text| text.contains("start")) {
             note("following the advice to start the lost nodes");
             std::mem::take(&mut *LOST.lock()).into_iter().for_each(Machine::restart);
         }
     }
-    check("doctor's advice serves the sites", heals(world), || doctor::remedies(world).join("; "));
+    check("doctor's advice serves the sites", heals(world, has_recovered), || doctor::remedies(world).join("; "));
 }
 
 /// Removes all added nodes concurrently.
