@@ -177,20 +177,33 @@ fn join(injection: &Injection, replaced: Option<&str>) {
     }
 }
 
+/// Creates a store's label anew if it is missing and the store is in one of the `recovered` cells. A recovery may lose
+/// the twins of a site that had just moved in.
+fn recreate_lost_label(world: &World, store: &str, recovered: &[String]) {
+    let get = |path: &str| world.office.attempt("GET", path, Value::Null);
+    let is_in_recovered = |site: Value| recovered.iter().any(|cell| site["place"]["cell"] == *cell);
+    let label = format!("twins/{store}-label");
+
+    if !recovered.is_empty()
+        && get(&format!("sites/{store}")).is_ok_and(is_in_recovered)
+        && get(&label).is_err_and(|error| error.is("twin-not-found"))
+    {
+        drop(world.office.attempt("PUT", &label, json!({"site": store, "desired": {"price": 0}})));
+    }
+}
+
 /// Whether all cells have leaders, and all sites accept writes, within `SELF_HEALING_TIME`.
-///
-/// A recovery may lose the twins of a site that had just moved in, so after one a site may also create its label anew.
-fn heals(world: &World, has_recovered: bool) -> bool {
+fn heals(world: &World, recovered: &[String]) -> bool {
     let has_leaders = || {
         let cells = world.office.attempt("GET", "cells", Value::Null);
         cells.is_ok_and(|cells| items(&cells["cells"]).iter().all(|cell| cell["leaderlessSeconds"].is_null()))
     };
-    let creates_label = |store: &str| {
-        let label = json!({"site": store, "desired": {"price": 0}});
-        has_recovered && world.office.attempt("PUT", &format!("twins/{store}-label"), label).is_ok()
+    let is_served = || {
+        world.testbed.stores.iter().all(|store| {
+            recreate_lost_label(world, store, recovered);
+            raise_price(world, store, 0).is_some()
+        })
     };
-    let is_served =
-        || world.testbed.stores.iter().all(|store| raise_price(world, store, 0).is_some() || creates_label(store));
 
     let until = now() + SELF_HEALING_TIME;
     while now() < until {
@@ -204,9 +217,9 @@ fn heals(world: &World, has_recovered: bool) -> bool {
 }
 
 fn follow_advice(world: &World) {
-    let mut has_recovered = false;
+    let mut recovered = Vec::new();
     for _ in 0..ADVICE_ROUNDS_MAX {
-        if heals(world, has_recovered) {
+        if heals(world, &recovered) {
             return;
         }
 
@@ -223,14 +236,14 @@ fn follow_advice(world: &World) {
             event("advice followed");
             expect_progress();
             world.twinctl(command);
-            has_recovered |= command[1] == "recover";
+            recovered.extend((command[1] == "recover").then(|| command[2].to_owned()));
         }
         if commands.iter().all(|command| command[0] != "cell") && remedies.iter().any(|text| text.contains("start")) {
             note("following the advice to start the lost nodes");
             std::mem::take(&mut *LOST.lock()).into_iter().for_each(Machine::restart);
         }
     }
-    check("doctor's advice serves the sites", heals(world, has_recovered), || doctor::remedies(world).join("; "));
+    check("doctor's advice serves the sites", heals(world, &recovered), || doctor::remedies(world).join("; "));
 }
 
 /// Removes all added nodes concurrently.
