@@ -296,9 +296,13 @@ mod tests {
         assert_eq!(parse(b"4503599627370496", "x").unwrap(), Value::from(1i64 << 52));
         assert_eq!(parse(b"-4503599627370496", "x").unwrap(), Value::from(-(1i64 << 52)));
         // An integer written with a zero fraction or an exponent is still an integer, and must not be rounded.
-        for literal in
-            ["89491000001234567893.0", "-9007199254740993.0", "8.9491000001234567893e19", "1234567890123456789.00e1"]
-        {
+        for literal in [
+            "89491000001234567893.0",
+            "-9007199254740993.0",
+            "8.9491000001234567893e19",
+            "1234567890123456789.00e1",
+            "90071992.54740993e8",
+        ] {
             let error = parse(format!(r#"{{"a": {literal}}}"#).as_bytes(), "the body").unwrap_err();
             assert_eq!((error.code(), error.pointer()), ("integer-range", Some("/a")), "{literal}");
         }

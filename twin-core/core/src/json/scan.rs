@@ -71,8 +71,8 @@ pub(super) fn without_white_space(text: &str) -> String {
     kept
 }
 
-/// Returns whether the text has no run of 16 or more digits outside strings, and thus no integer near 2^52. This quick
-/// pass succeeds for nearly every text. Otherwise [`first_bad_number`] has to check the numbers.
+/// Returns whether every number in the text has fewer than 16 digits before its exponent, so that none is rounded or
+/// near 2^52. This quick pass succeeds for most texts. Otherwise [`first_bad_number`] has to check the numbers.
 pub(super) fn numbers_are_plain(text: &[u8]) -> bool {
     let mut digits = 0;
     let mut at = 0;
@@ -88,6 +88,8 @@ pub(super) fn numbers_are_plain(text: &[u8]) -> bool {
                     return false;
                 }
             }
+            // An exponent can move the decimal point, so the digits on both sides count together.
+            b'.' => {}
             _ => digits = 0,
         }
         at += 1;
