@@ -269,7 +269,7 @@ pub const OBSERVER_BACKLOG_MAX: usize = 8192;
 /// second.
 pub const EVENT_RING_EVENTS_MAX: usize = 65_536;
 /// Maximum size of the ring from which disconnected observers resume, in bytes. A typical event has 300 to 500 bytes.
-/// The ring is empty while there are no observers.
+/// The ring records only while there are observers, and for [`RESUMABLE_FOR`] afterwards.
 pub const EVENT_RING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Time for which the event ring keeps recording after the last observer has left, so that the observer can resume.
 /// During this time, reports cost as much as with an observer. Browsers reconnect after 3 s, and `twinctl` sooner.

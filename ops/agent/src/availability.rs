@@ -35,7 +35,8 @@ pub(crate) fn declare_with(
     }
 
     let mut twins = agent.twins.lock();
-    // Only a report or a PUT brings a deleted twin back.
+    // Ignore a declaration without a state for an unknown twin. Also ignore any declaration for a deleted twin, which
+    // only a report or a PUT brings back.
     if twins.by_id.get(id).map_or(availability.state().is_none(), |twin| {
         twin.is_deleted() && agent.gateway.link(id) == TwinLink::NotServed
     }) {

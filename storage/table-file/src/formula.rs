@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 const OTHER_SEPARATORS: [char; 5] = [';', '|', '\t', '\r', '\n'];
 
-/// Yields each character, and whether it could begin a formula. Leading apostrophes do not hide a formula, so
+/// Yields each character, and whether it could begin a formula. The scan skips leading apostrophes, so
 /// `csv_field` adds an apostrophe even to a formula that already has one.
 fn scan(text: &str) -> impl Iterator<Item = (char, bool)> {
     let mut begins_cell = true;

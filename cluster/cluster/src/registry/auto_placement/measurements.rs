@@ -86,8 +86,8 @@ impl AutoPlacement {
     /// Classifies a site of this cell by its latest move row.
     pub(super) fn placement_history(&self, row: Option<&MoveRow>) -> PlacementHistory {
         match row.map(|row| (row.by, row.number)) {
-            // The site predates the further cells, or was restored. It is already in use, so it counts as settled,
-            // which makes it slower to move than a new site.
+            // A site in the first cell without a move row was created before any other cell, or was restored. It is
+            // already in use, so it counts as settled, and is moved less readily than a new site.
             None if self.cell.id == FIRST_CELL => PlacementHistory::Settled,
             None | Some((PlacedBy::Default, _)) => PlacementHistory::New,
             Some((PlacedBy::Pinned, _)) => PlacementHistory::Pinned,

@@ -43,8 +43,8 @@ record! {
         pub(crate) ended_at: WallTime,
         /// Whether the change is archived, so that only its per-site counts are retained.
         pub(crate) is_archived: bool = false,
-        /// Whether the change was restored from a backup. Twins of earlier waves may then be waiting again, since a
-        /// backup copies the other cells' twin rows before it copies this row.
+        /// Whether the next pass must revisit the earlier waves; set by a restore, and cleared when that pass ends. A
+        /// backup copies the other cells' twin rows before this row, so twins of earlier waves may be waiting again.
         pub(crate) is_restored: bool = false,
         /// First wave whose rejections still halt the change. The operator has overruled the rejections of earlier
         /// waves.

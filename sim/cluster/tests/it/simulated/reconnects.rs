@@ -22,8 +22,8 @@ fn metric(world: &World, nodes: &[usize], name: &str) -> u64 {
     nodes.iter().filter_map(value).sum()
 }
 
-/// Simulates a CPU-starved node. Computation takes no simulated time, so the node runs only briefly between pauses.
-/// Each slice is long enough for a Raft round, because Raft has dedicated threads in a real node.
+/// Simulates a CPU-starved node by pausing it most of the time, since computation itself takes no simulated time. Each
+/// run between pauses is long enough for a Raft round: in a real node, Raft's own threads make progress under load.
 fn starve(world: &World, node: usize, has_ended: &AtomicBool) {
     let process = world.node(node).process().unwrap();
     while !has_ended.load(Relaxed) {
