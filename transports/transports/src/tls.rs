@@ -11,6 +11,7 @@
 
 mod ca;
 mod error;
+mod key_exchange;
 mod node_key;
 mod sealed_key;
 
@@ -39,6 +40,7 @@ use twin_tls_client::crypto_provider;
 pub use self::ca::{CaFiles, CaOptions, MissingCaPolicy, OwnCaRecord};
 use self::ca::{ForeignCaPolicy, ca_params, open_ca, read_ca, read_if_there};
 pub use self::error::TlsError;
+use self::key_exchange::x25519_provider;
 pub use self::node_key::{NODE_KEY_FILE, NodeKey, PeerTls};
 #[doc(hidden)]
 pub use self::sealed_key::opened as opened_key;
@@ -231,7 +233,7 @@ impl NodeCertificates {
     /// **Invariant:** a client proves on every connection that it holds its certificate's key. Without tickets there is
     /// no resumption and no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = crypto_provider();
+        let provider = x25519_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -356,7 +358,7 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, TlsError> {
 /// Builds the TLS configuration of a gateway that presents the certificate `shown`, if any. That certificate's dates
 /// are not checked.
 pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
-    let config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
+    let config = ClientConfig::builder_with_details(x25519_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots_of(ca_pem)?);
     let mut config = match shown {

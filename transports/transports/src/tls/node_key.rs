@@ -17,6 +17,7 @@ use twin_tls_client::crypto_provider;
 
 use super::ca::{ca_params, read_ca, read_if_there};
 use super::error::TlsError;
+use super::key_exchange::x25519_provider;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
 use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, generate_key, named, roots_of, set_no_expiry};
 use crate::auth::OptionalClientCertVerifier;
@@ -133,7 +134,7 @@ impl PeerTls {
     /// Builds the server configuration. It requests a client certificate, whose key the caller checks once the
     /// connection is established.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = crypto_provider();
+        let provider = x25519_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -149,7 +150,7 @@ impl PeerTls {
     /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own
     /// certificate.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
+        let mut config = ClientConfig::builder_with_details(x25519_provider(), Arc::new(FixedTime))
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots_of(&self.ca_pem)?)
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())?;
