@@ -35,8 +35,8 @@ pub(crate) fn declare_with(
     }
 
     let mut twins = agent.twins.lock();
-    // Ignore a declaration without a state for an unknown twin. Also ignore any declaration for a deleted twin, which
-    // only a report or a PUT brings back.
+    // Ignore a declaration without a state for an unknown twin. Also ignore any declaration for a deleted twin that is
+    // not served, since only a report or a PUT brings such a twin back.
     if twins.by_id.get(id).map_or(availability.state().is_none(), |twin| {
         twin.is_deleted() && agent.gateway.link(id) == TwinLink::NotServed
     }) {
