@@ -208,31 +208,28 @@ fn shadows_share_their_version_while_a_released_node_remains_and_none_goes_back(
     let dir = tempfile::tempdir().unwrap();
     let certificate = Certificate::new(dir.path(), "lamp-8");
     let peers = [free_udp(), free_udp()].map(|address| address.to_string());
-    let restart = |node: Node, program: &std::path::Path, peer: &str| {
-        let token = node.twind.token.clone();
-        node.twind.kill();
-        let mut node = Node::start_program(program, &node.dir, node.host, &["--peer", peer]);
-        node.twind.token = token;
-        assert_eq!(answer(&node.twind, "GET", "twins", None).0, 200);
-        node
-    };
 
     let flags = ["--node-name", "n1", "--peer", &peers[0]];
-    let leader = Node::start_program(&released, &dir.path().join("n1"), unused_host(), &flags);
-    leader.grant_thing_access("lamp-8", &certificate, false);
-    leader.desire("lamp-8", json!({ "on": true }));
-    let standby = join(&leader, &peers[0], dir.path(), "n2", &["--peer", &peers[1]]);
-    let [first, shared] = versions_around_job(&standby, &certificate, "released-leader");
+    let n1 = Node::start_program(&released, &dir.path().join("n1"), unused_host(), &flags);
+    n1.grant_thing_access("lamp-8", &certificate, false);
+    n1.desire("lamp-8", json!({ "on": true }));
+    let n2 = join(&n1, &peers[0], dir.path(), "n2", &["--peer", &peers[1]]);
+    let [first, shared] = versions_around_job(&n2, &certificate, "released-leader");
     assert_eq!(shared, first + 1);
 
-    let standby = restart(standby, &released, &peers[1]);
-    let leader = restart(leader, program(), &peers[0]);
-    assert_eq!(versions_around_job(&leader, &certificate, "released-standby"), [shared, shared + 1]);
+    // Swap the roles instead of the programs: the cluster learns of a downgrade only once the node has announced it.
+    let prefer = || {
+        n2.twind.request("POST", "nodes/n2/prefer", None);
+        n2.twind.request("GET", "nodes", None).1
+    };
+    wait_for("the upgraded node is active", prefer, |nodes| nodes["active"] == "n2");
+    assert_eq!(answer(&n2.twind, "GET", "twins", None).0, 200);
+    assert_eq!(versions_around_job(&n2, &certificate, "released-standby"), [shared, shared + 1]);
 
-    let _standby = restart(standby, program(), &peers[1]);
+    n1.twind.kill();
+    let _upgraded = Node::start_program(program(), &n1.dir, n1.host, &["--peer", &peers[0]]);
     let attempt = std::cell::Cell::new(0);
-    let versions =
-        || versions_around_job(&leader, &certificate, &format!("job-{}", attempt.replace(attempt.get() + 1)));
+    let versions = || versions_around_job(&n2, &certificate, &format!("job-{}", attempt.replace(attempt.get() + 1)));
     let [own, _] = wait_for("a job no longer changes the version", versions, |[before, after]| before == after);
     assert_eq!(own, shared + attempt.get());
 }
