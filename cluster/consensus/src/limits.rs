@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twin_core::knob::Knob;
+
 /// Size limit for batching: a proposal is not added to a non-empty Raft entry if the entry's rows would then exceed
 /// this total size. Larger entries would delay their first command; with smaller entries, callers would wait for the
 /// log while CPU cores are idle.
@@ -49,7 +51,7 @@ pub const LOG_KEPT_PART: u64 = 4;
 pub const LOG_SHED_PART: u64 = 2;
 /// Maximum bytes of log retained for a replica while it installs a snapshot and catches up. For a million twins, this
 /// recovery takes a minute on two slow cores under a light load, and several minutes when the cores are saturated.
-pub const CATCH_UP_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+pub static CATCH_UP_LOG_BYTES_MAX: Knob = Knob::new(1024 * 1024 * 1024);
 /// The log retained after a snapshot takes at most 1/N of the disk space available to the log, where N is this value.
 pub const CATCH_UP_LOG_DISK_PART: u64 = 4;
 /// The log is no longer retained for a replica that has installed a snapshot and then answers no heartbeat for this
@@ -57,7 +59,7 @@ pub const CATCH_UP_LOG_DISK_PART: u64 = 4;
 pub const SNAPSHOT_REPLICA_OFFLINE_AFTER: Duration = Duration::from_secs(10);
 /// A checkpoint triggers a purge of the log once it covers this many entries beyond the last purge. A threshold in
 /// bytes can also trigger a purge ([`twin_storage::LogBudget::should_purge`]).
-pub const LOG_PURGE_ENTRIES: u64 = 1000;
+pub static LOG_PURGE_ENTRIES: Knob = Knob::new(1000);
 /// Interval at which a log that is due for a purge is checked again, if no checkpoint completes meanwhile.
 pub const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a frame between nodes. Fits one read of the log (usually 4 MiB, plus the entry that crosses that

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twin_core::knob::Knob;
+
 /// Maximum encoded size of one entry's rows. A typical entry is a batch of about 256 changes of 300-450 B. The limit
 /// leaves space for a few large documents, and keeps RPCs and log rounds small.
 pub const ENTRY_BYTES_MAX: u64 = 1024 * 1024;
@@ -94,7 +96,7 @@ pub const LOG_CHECKPOINT_PERMILLE: u64 = 250;
 /// thousandths.
 pub const LOG_HURRY_PERMILLE: u64 = 375;
 /// Default budget for the unpurged log. Bounds disk usage, and the replay at the next start.
-pub const LOG_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+pub static LOG_BYTES_MAX: Knob = Knob::new(2 * 1024 * 1024 * 1024);
 /// The log's budget is at most 1/N of the disk space available to the log at startup (free space plus the existing
 /// log), unless that is below `LOG_BYTES_FLOOR`.
 pub const LOG_DISK_PART: u64 = 4;
@@ -168,10 +170,10 @@ pub const JOINED_FAMILIES_MAX: usize = 3;
 pub const JOINED_STEPS_PER_ROW: usize = 4;
 
 /// Bytes of one chunk of a snapshot's row stream.
-pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
-/// A received snapshot is synced each time it has grown by this many bytes, which bounds the backlog that can delay a
-/// log sync.
-pub const SNAPSHOT_SYNC_BYTES: usize = 1024 * 1024;
+pub static SNAPSHOT_CHUNK_BYTES: Knob = Knob::new(256 * 1024);
+/// A received snapshot is synced each time it has grown by this many full chunks, which bounds the backlog that can
+/// delay a log sync.
+pub const SNAPSHOT_SYNC_CHUNKS: u64 = 4;
 
 /// Size of one chunk of a backup, in bytes. Reading a chunk takes a few milliseconds, and may block the checkpointer
 /// for that long.

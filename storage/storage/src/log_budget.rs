@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn purge_is_due_long_before_the_log_budget_is_full() {
-        let log = LogBudget::new(node(LOG_BYTES_MAX), 0);
+        let log = LogBudget::new(node(LOG_BYTES_MAX.get()), 0);
         log.add(LOG_PURGE_BYTES);
         assert!(!log.should_purge());
         log.add(1);

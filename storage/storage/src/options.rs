@@ -66,7 +66,7 @@ impl StorageOptions {
             log_slot_bytes: LOG_SLOT_BYTES,
             state_cache_bytes: CACHE_BYTES,
             dirty_bytes_max: DIRTY_BYTES_MAX,
-            log_bytes_max: LOG_BYTES_MAX,
+            log_bytes_max: LOG_BYTES_MAX.get(),
             disk_reserve_bytes: DISK_RESERVE_BYTES,
             seal: None,
         }

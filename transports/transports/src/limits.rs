@@ -5,9 +5,9 @@ use std::time::Duration;
 /// Streams that a node may have open to another node on one connection. Each forwarded request takes one stream.
 pub const PEER_STREAMS_MAX: u32 = 4096;
 /// Flow-control window of a stream between nodes: a few log entries of the maximum size.
-pub const PEER_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+pub static PEER_WINDOW_BYTES: Knob = Knob::new(8 * 1024 * 1024);
 /// Flow-control window of a connection between nodes, shared by all its streams.
-pub const PEER_WINDOWS_BYTES: u32 = 4 * PEER_WINDOW_BYTES;
+pub const PEER_WINDOWS_BYTES: u32 = 32 * 1024 * 1024;
 /// Flow-control window of a stream that carries a REST request between nodes. It allows about 12 MB/s at a round-trip
 /// time of 10 ms.
 pub const REQUEST_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
@@ -41,6 +41,7 @@ pub const PEER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// close.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
+use twin_core::knob::Knob;
 use twin_core::limits::{DEPTH_MAX, NESTING_MAX};
 
 /// Maximum frame size after authentication: enough for a full batch of small reports, or for 16 full-size documents.

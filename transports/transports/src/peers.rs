@@ -170,7 +170,7 @@ fn server(tls: &PeerTls, transport: Arc<TransportConfig>) -> Result<ServerConfig
 }
 
 fn transport() -> Arc<TransportConfig> {
-    Arc::new(transport_of(PEER_STREAMS_MAX, PEER_WINDOW_BYTES, PEER_WINDOWS_BYTES))
+    Arc::new(transport_of(PEER_STREAMS_MAX, PEER_WINDOW_BYTES.get() as u32, PEER_WINDOWS_BYTES))
 }
 
 fn transport_of(streams_max: u32, stream_window_bytes: u32, window_bytes: u32) -> TransportConfig {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use twin_core::knob::Knob;
 use twin_core::limits::UNKNOWN_VALUES_MAX;
 use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, EVENT_BYTES_MAX, LARGE_EVENT_BYTES, TURNS_BYTES_MAX};
 use twin_core::numbers::WallTime;
@@ -196,12 +197,16 @@ pub const MESSAGE_DESCENDANTS_MAX: u16 = 256;
 pub const MAIL_PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 /// Size of a site's mailbox, or of its queue of messages to other sites, at which turns that send messages are
 /// postponed.
-pub const MAILBOX_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub static MAILBOX_BYTES_MAX: Knob = Knob::new(4 * 1024 * 1024);
 /// Mailbox size at which events, reminders and external messages must wait. The remaining space is reserved for the
 /// messages that their turns send.
-pub const MAILBOX_REFUSE_BYTES: u64 = MAILBOX_BYTES_MAX / 4 * 3;
+pub fn mailbox_refuse_bytes() -> u64 {
+    MAILBOX_BYTES_MAX.get() / 4 * 3
+}
 /// Mailbox size at which a twin's changes are no longer queued individually, but merged into one later turn.
-pub const MAILBOX_MERGE_BYTES: u64 = MAILBOX_BYTES_MAX / 2;
+pub fn mailbox_merge_bytes() -> u64 {
+    MAILBOX_BYTES_MAX.get() / 2
+}
 /// Pause before a cause that found no room in the mailbox is retried.
 pub const MAIL_RETRY_MS: u64 = SECOND_MS;
 /// Time after which a postponed turn fails. Twins that fill each other's mailbox would otherwise wait forever.

@@ -24,6 +24,7 @@ pub mod history;
 pub mod id_pattern;
 pub mod ids;
 pub mod json;
+pub mod knob;
 pub mod later_writes;
 pub mod limits;
 pub mod mark;

@@ -56,7 +56,7 @@ impl LogPurger {
             }
 
             let Some(index) = durable.borrow_and_update().as_ref().map(|log_id| log_id.index) else { continue };
-            if purged.is_some_and(|purged| index < purged + LOG_PURGE_ENTRIES) && !self.log.should_purge() {
+            if purged.is_some_and(|purged| index < purged + LOG_PURGE_ENTRIES.get()) && !self.log.should_purge() {
                 continue;
             }
 
@@ -87,7 +87,7 @@ impl LogPurger {
 
         let bytes = self.log.bytes();
         let room = self.budgets.disk_free_bytes().unwrap_or_default().saturating_add(bytes);
-        let catch_up_bytes_max = CATCH_UP_LOG_BYTES_MAX.min(room / CATCH_UP_LOG_DISK_PART);
+        let catch_up_bytes_max = CATCH_UP_LOG_BYTES_MAX.get().min(room / CATCH_UP_LOG_DISK_PART);
         let copied = peers.copies().lowest_index(
             |replica, installed_for| {
                 let was_there = installed_for.is_some_and(|time| time > SNAPSHOT_REPLICA_OFFLINE_AFTER);

@@ -154,7 +154,7 @@ impl Automation {
     /// Reads the sequence number and [subject](alarm_subject) of each opened or repeated alarm in a site's queue for a
     /// sink, oldest first. Does blocking I/O.
     pub fn queued_alarms(&self, site: &SiteId, sink: u64) -> Result<Vec<(u64, Bytes)>, Refusal> {
-        let items = read_items(self.cell.reader(), (site, sink), 0, usize::MAX, 2 * QUEUE_BYTES_MAX as usize)?;
+        let items = read_items(self.cell.reader(), (site, sink), 0, usize::MAX, 2 * QUEUE_BYTES_MAX.get() as usize)?;
         let alarms = items.iter().filter(|stored| stored.is_alarm).filter_map(|stored| {
             match keys::parse(&stored.value).ok()? {
                 Item {

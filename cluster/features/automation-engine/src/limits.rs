@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twin_core::knob::Knob;
+
 /// Interval at which the clocks of sites with deadlines are stored. A failover or a restore delays deadlines by up to
 /// this interval, plus the downtime.
 pub const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,7 +26,7 @@ pub const PAGE: usize = 256;
 pub const WAKING_SITES_MAX: usize = 16;
 
 /// Maximum size of one site's queue for one sink. Beyond it, the oldest items are dropped.
-pub const QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub static QUEUE_BYTES_MAX: Knob = Knob::new(4 * 1024 * 1024);
 /// Maximum total size of a sink's queues in one cell. Beyond it, the largest queue is trimmed first.
 pub const SINK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The number of equal shares that a queue's size limit is divided into. One share is reserved for alarms, and a full

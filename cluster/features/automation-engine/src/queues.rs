@@ -158,11 +158,11 @@ impl SinkQueues {
     /// Returns the next queue to trim, and its target size in bytes; `None` if no open site has a queue that needs
     /// trimming.
     pub(crate) fn next_to_trim(&self, is_open: impl Fn(&SiteId) -> bool) -> Option<(SiteId, QueueRow, u64)> {
-        let is_over = |row: &QueueRow| self.bytes > SINK_BYTES_MAX || row.bytes > QUEUE_BYTES_MAX;
+        let is_over = |row: &QueueRow| self.bytes > SINK_BYTES_MAX || row.bytes > QUEUE_BYTES_MAX.get();
         let mut over: Vec<_> = self.sites.iter().filter(|(_, row)| row.bytes > 0 && is_over(row)).collect();
         over.sort_unstable_by_key(|(_, row)| std::cmp::Reverse(row.bytes));
         let (site, row) = over.into_iter().find(|(site, _)| is_open(site))?;
-        let bound = row.bytes.min(QUEUE_BYTES_MAX);
+        let bound = row.bytes.min(QUEUE_BYTES_MAX.get());
         Some((site.clone(), *row, bound - bound.div_ceil(QUEUE_PARTS)))
     }
 }
@@ -320,7 +320,7 @@ impl Batch<'_> {
         };
         queues.bytes = queues.bytes - before.map_or(0, |row| row.bytes) + row.map_or(0, |row| row.bytes);
         queues.filled.notify_one();
-        if row.is_some_and(|row| row.bytes > QUEUE_BYTES_MAX || queues.bytes > SINK_BYTES_MAX) {
+        if row.is_some_and(|row| row.bytes > QUEUE_BYTES_MAX.get() || queues.bytes > SINK_BYTES_MAX) {
             queues.overfull.notify_one();
         }
     }

@@ -22,7 +22,7 @@ use super::tables::{CheckpointMetadata, row_key};
 use crate::codec;
 use crate::consensus::SnapshotMeta;
 use crate::families::Family;
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SYNC_BYTES};
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SYNC_CHUNKS};
 
 /// Name of the file for an incoming snapshot, which is unlinked right after its creation.
 const RECEIVED_FILE: &str = "snapshot.received";
@@ -132,8 +132,8 @@ impl Iterator for SnapshotChunks {
     fn next(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
             SnapshotChunkSource::Received(file) => {
-                let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
-                match file.take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut chunk) {
+                let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES.get() as usize);
+                match file.take(SNAPSHOT_CHUNK_BYTES.get()).read_to_end(&mut chunk) {
                     Ok(0) => None,
                     Ok(_) => Some(Ok(chunk.into())),
                     Err(error) => Some(Err(error)),
@@ -151,13 +151,13 @@ impl Iterator for SnapshotChunks {
 
 impl CheckpointChunks {
     fn chunk(&mut self) -> io::Result<Bytes> {
-        let mut chunk = BytesMut::with_capacity(SNAPSHOT_CHUNK_BYTES + 4096);
+        let mut chunk = BytesMut::with_capacity(SNAPSHOT_CHUNK_BYTES.get() as usize + 4096);
         if let Some(covered) = self.header.take() {
             let header = codec::encode(&covered, 256)?;
             chunk.put_u32(header.len() as u32);
             chunk.put_slice(&header);
         }
-        while chunk.len() < SNAPSHOT_CHUNK_BYTES {
+        while chunk.len() < SNAPSHOT_CHUNK_BYTES.get() as usize {
             if !self.row(&mut chunk)? {
                 chunk.put_u8(0);
                 chunk.put_u64(self.count);
@@ -203,7 +203,7 @@ impl CheckpointChunks {
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     file: File,
-    unsynced_bytes: usize,
+    unsynced_bytes: u64,
 }
 
 impl SnapshotReceiver {
@@ -224,8 +224,8 @@ impl SnapshotReceiver {
     /// Appends the next chunk from the sender's [`SnapshotData::into_chunks`]. Does blocking I/O.
     pub fn push(&mut self, chunk: &[u8]) -> io::Result<()> {
         self.file.write_all(chunk)?;
-        self.unsynced_bytes += chunk.len();
-        if self.unsynced_bytes >= SNAPSHOT_SYNC_BYTES {
+        self.unsynced_bytes += chunk.len() as u64;
+        if self.unsynced_bytes >= SNAPSHOT_SYNC_CHUNKS * SNAPSHOT_CHUNK_BYTES.get() {
             self.unsynced_bytes = 0;
             self.file.sync_data()?;
         }
@@ -266,7 +266,7 @@ impl SnapshotParser {
     pub(super) fn header(&mut self) -> io::Result<CheckpointMetadata> {
         self.fill(4)?;
         let length = self.buffer.get_u32() as usize;
-        if length > SNAPSHOT_CHUNK_BYTES {
+        if length > SNAPSHOT_CHUNK_BYTES.get() as usize {
             return Err(SnapshotError::Malformed("the header is too long").into());
         }
         self.fill(length)?;

@@ -295,7 +295,7 @@ pub(super) fn lacks_room_for(turn: &Turn<'_, '_>, output: &BehaviourOutput) -> b
     let used = turn.environment.mail_bytes(&turn.site);
     let is_remote = output.send.iter().any(|message| message.site.as_ref().is_some_and(|site| *site != turn.site));
     // A message to another site also needs room in the mailbox, in case it is returned as undeliverable.
-    used.mailbox >= MAILBOX_BYTES_MAX || is_remote && used.remote >= MAILBOX_BYTES_MAX
+    used.mailbox >= MAILBOX_BYTES_MAX.get() || is_remote && used.remote >= MAILBOX_BYTES_MAX.get()
 }
 
 fn desired_version(turn: &Turn<'_, '_>) -> Option<Version> {

@@ -18,7 +18,7 @@ use super::cause::Report;
 use super::turn::Turn;
 use super::writes::insert;
 use crate::behaviour::{BehaviourCause, CauseKind, MailItem, Message};
-use crate::limits::{MAIL_PAYLOAD_BYTES_MAX, MAIL_RETRY_MS, MAILBOX_MERGE_BYTES, MAILBOX_REFUSE_BYTES};
+use crate::limits::{MAIL_PAYLOAD_BYTES_MAX, MAIL_RETRY_MS, mailbox_merge_bytes, mailbox_refuse_bytes};
 use crate::request::TwinResponse;
 
 /// The refusal of an event or a message that finds the site's mailbox full.
@@ -144,11 +144,11 @@ pub(super) fn runs_on(turn: &Turn<'_, '_>, kind: CauseKind) -> bool {
 
 /// Returns true if the site's mailbox is so full that events, reminders and messages from outside the site must wait.
 pub(super) fn is_mailbox_full(turn: &Turn<'_, '_>) -> bool {
-    turn.environment.mail_bytes(&turn.site).mailbox >= MAILBOX_REFUSE_BYTES
+    turn.environment.mail_bytes(&turn.site).mailbox >= mailbox_refuse_bytes()
 }
 
 fn is_mailbox_crowded(turn: &Turn<'_, '_>) -> bool {
-    turn.environment.mail_bytes(&turn.site).mailbox >= MAILBOX_MERGE_BYTES
+    turn.environment.mail_bytes(&turn.site).mailbox >= mailbox_merge_bytes()
 }
 
 /// Renders operations as a merge patch; `None` if the patch is too large.

@@ -35,7 +35,7 @@ use super::turn::Turn;
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
 use crate::definitions::{Definitions, Rule, Selection};
-use crate::limits::MAILBOX_REFUSE_BYTES;
+use crate::limits::mailbox_refuse_bytes;
 use crate::request::{Ingested, TwinRequest, TwinResponse};
 
 /// The automation of one active twin.
@@ -340,7 +340,7 @@ impl TwinAutomation {
         }
         let Some(site) = self.select(twin) else { return false };
         self.selection.behaviour.is_some_and(|at| self.definitions.behaviours[at].on.contains(&CauseKind::Event))
-            && environment.mail_bytes(site).mailbox >= MAILBOX_REFUSE_BYTES
+            && environment.mail_bytes(site).mailbox >= mailbox_refuse_bytes()
     }
 
     /// Removes from a retained report (a cached value of unknown age) any values that could end a rule or reset a

@@ -2,7 +2,7 @@
 
 use twin_automation::TwinResponse::{Done, Postponed, Stale};
 use twin_automation::limits::{
-    DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, MAILBOX_MERGE_BYTES, OUTPUT_BYTES_MAX, REMINDERS_MAX, STATE_BYTES_MAX,
+    DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, OUTPUT_BYTES_MAX, REMINDERS_MAX, STATE_BYTES_MAX, mailbox_merge_bytes,
 };
 use twin_automation::{
     Activation, Agenda, BehaviourCause, BehaviourOutput, BehaviourView, CauseKind, DefinitionKind, DefinitionSet,
@@ -103,7 +103,7 @@ fn a_refused_output_changes_nothing_but_the_alarm_and_removal_ends_the_behaviour
 #[test]
 fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minute() {
     let mut fridge = fridge();
-    fridge.set_mailbox_bytes(MAILBOX_MERGE_BYTES);
+    fridge.set_mailbox_bytes(mailbox_merge_bytes());
     for temperature in 0..3 {
         fridge.report(temperature);
     }
@@ -113,7 +113,7 @@ fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minu
     fridge.wait(1);
     assert!(matches!(fridge.mailbox[0].1.cause, BehaviourCause::Change { count: 3, patch: None, .. }));
 
-    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX);
+    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     let event = TwinCommand::UnnumberedEvent { site: sender().gateway.site, name: "e".to_owned(), payload: "x".into() };
     assert!(matches!(fridge.turn(event), Err(Refusal::Busy { .. })));
     assert!(matches!(fridge.ask(TwinRequest::Message(Box::new(message("hq")))), Err(Refusal::Busy { .. })));
@@ -124,7 +124,7 @@ fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minu
 
     fridge.set_mailbox_bytes(0);
     fridge.report(4);
-    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX);
+    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     assert_eq!(settle(&mut fridge, count), [Postponed], "the next turn waits its own minute");
 }
 
@@ -132,7 +132,7 @@ fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minu
 fn a_change_is_merged_only_with_changes_of_its_own_section() {
     let mut fridge = Fridge::new();
     fridge.define(DefinitionKind::Behaviour, "f", &ALL.replace("desired", "tags"));
-    fridge.set_mailbox_bytes(MAILBOX_MERGE_BYTES);
+    fridge.set_mailbox_bytes(mailbox_merge_bytes());
     fridge.report(1);
     fridge.set_mailbox_bytes(0);
     fridge.report(2);
@@ -208,7 +208,7 @@ fn a_message_with_a_key_is_accepted_once_and_a_refused_one_does_not_use_its_key(
     let mut fridge = fridge();
     assert_eq!(send(&mut fridge, 0, 1), Ok(Done));
     assert!(matches!(send(&mut fridge, 0, 2), Err(Refusal::KeyReused { .. })));
-    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX);
+    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     assert_eq!(send(&mut fridge, 0, 1), Ok(TwinResponse::Replayed));
     assert!(matches!(send(&mut fridge, 1, 1), Err(Refusal::Busy { .. })));
     fridge.set_mailbox_bytes(0);

@@ -114,7 +114,7 @@ fn an_ambiguous_output_fails_and_a_full_mailbox_refuses_a_sender() {
     response(&mut fridge, call("", false), send);
     response(&mut fridge, call("", false), send);
     assert_ne!(fridge.messages[0].id, fridge.messages[1].id);
-    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX);
+    fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     assert!(matches!(settle(&mut fridge, call("", false), send), Err(Refusal::Busy { .. })));
 }
 

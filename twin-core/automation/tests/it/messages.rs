@@ -177,7 +177,7 @@ fn later_messages_of_a_list_do_not_overtake_one_that_a_full_mailbox_refused() {
     };
 
     assert!(is_taken(first, 0));
-    assert!(!is_taken(next, MAILBOX_BYTES_MAX));
+    assert!(!is_taken(next, MAILBOX_BYTES_MAX.get()));
     assert!(!is_taken(next, 0));
     assert!(is_taken(first, 0), "the retry");
     assert!(is_taken(next, 0));

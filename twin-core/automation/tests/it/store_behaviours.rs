@@ -101,7 +101,7 @@ fn an_overruled_turn_still_sends_its_messages_once_the_mailbox_has_room() {
     let stale = begin(&store);
     run(&mut store, r#"{"desired": {"price": 1}, "send": [{"to": "classifier", "name": "sample"}]}"#);
     assert_eq!(end(&mut store, &stale, SEND), TurnEnd::Stale);
-    store.cell.set_mailbox_bytes(MAILBOX_BYTES_MAX);
+    store.cell.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     let (edit, policy) = (store.twin.queue.next().unwrap().clone(), store.policy.clone());
     let submitted = SubmittedEdit { gateway: sender().gateway.name, edit, policy, is_token_revoked: false };
     assert_eq!(store.cell.ask(TwinRequest::Edit(Box::new(submitted))), Ok(TwinResponse::Postponed));

@@ -139,8 +139,13 @@ impl<'a> Outlet<'a> {
         self.leader.runtime.lead.confirmed().await?;
         let sink = self.sink;
         let pick = move |leader: &Leader| {
-            let oldest =
-                read_items(leader.cell.reader(), (&site, sink), row.first, TURN_ITEMS_MAX, QUEUE_BYTES_MAX as usize)?;
+            let oldest = read_items(
+                leader.cell.reader(),
+                (&site, sink),
+                row.first,
+                TURN_ITEMS_MAX,
+                QUEUE_BYTES_MAX.get() as usize,
+            )?;
             Ok(pick_oldest(site, row, target_bytes, oldest))
         };
         self.remove(vec![self.leader.blocking(pick).await?]).await
