@@ -34,6 +34,8 @@ const PASSERS_PER_SITE: u32 = 100;
 const GOING_MAX: Duration = Duration::from_secs(60);
 /// Time within which the node must notice that all clients have left. Vanished gateways are detected by timeout.
 const NOTICED_WITHIN: Duration = Duration::from_secs(45);
+/// A short sleep that takes this long means that the machine stalled, which can explain unexpected answers.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The measurements of one phase of a soak.
 pub(super) struct SoakPeriod {
@@ -174,7 +176,12 @@ fn wait(
     let begun = Instant::now();
     let mut told = 0;
     while begun.elapsed() < lasting && !sampler.has_failed() {
+        let asleep = Instant::now();
         std::thread::sleep(Duration::from_millis(200).min(lasting.saturating_sub(begun.elapsed())));
+        if asleep.elapsed() >= STALL_MIN {
+            eprintln!("the machine stalled for {:.1?}", asleep.elapsed());
+        }
+
         if let Some(ended) = tasks.try_join_next() {
             ended??;
             bail!("a client ended by itself");

@@ -14,8 +14,8 @@ use crate::document::ReportDocuments;
 use crate::measure::LatencyHistogram;
 use crate::rest::NodeRestClient;
 
-/// Maximum number of unexpected errors whose descriptions are kept.
-const TOLD_MAX: usize = 5;
+/// Maximum number of unexpected errors whose descriptions are kept for the report.
+const TOLD_MAX: u64 = 100;
 
 /// Counters of the clients' actions.
 #[derive(Debug, Default)]
@@ -66,10 +66,13 @@ impl SoakCounters {
         count.load(Ordering::Relaxed)
     }
 
-    /// Counts an unexpected error, and keeps the descriptions of the first few.
+    /// Prints and counts an unexpected error, and keeps the descriptions of the first ones.
     pub(super) fn unexpected(&self, what: impl FnOnce() -> String) {
-        if self.unexpected.fetch_add(1, Ordering::Relaxed) < TOLD_MAX as u64 {
-            self.told.lock().push(what());
+        let what = what();
+        eprintln!("unexpected: {what}");
+
+        if self.unexpected.fetch_add(1, Ordering::Relaxed) < TOLD_MAX {
+            self.told.lock().push(what);
         }
     }
 
