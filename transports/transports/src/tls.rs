@@ -11,7 +11,6 @@
 
 mod ca;
 mod error;
-mod key_exchange;
 mod node_key;
 mod sealed_key;
 
@@ -27,7 +26,7 @@ use rcgen::{
 use ring::digest::{Context, SHA256};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::version::{TLS12, TLS13};
@@ -35,12 +34,11 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use twin_core::numbers::WallTime;
-use twin_tls_client::crypto_provider;
+use twin_tls_client::{crypto_provider, server_config};
 
 pub use self::ca::{CaFiles, CaOptions, MissingCaPolicy, OwnCaRecord};
 use self::ca::{ForeignCaPolicy, ca_params, open_ca, read_ca, read_if_there};
 pub use self::error::TlsError;
-use self::key_exchange::x25519_provider;
 pub use self::node_key::{NODE_KEY_FILE, NodeKey, PeerTls};
 #[doc(hidden)]
 pub use self::sealed_key::opened as opened_key;
@@ -233,12 +231,8 @@ impl NodeCertificates {
     /// **Invariant:** a client proves on every connection that it holds its certificate's key. Without tickets there is
     /// no resumption and no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = x25519_provider();
-        let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(asked)
-            .with_cert_resolver(Arc::clone(&self.quic) as _);
+        let asked = OptionalClientCertVerifier::new(crypto_provider().signature_verification_algorithms);
+        let mut config = server_config(&[&TLS13], asked, Arc::clone(&self.quic) as _)?;
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.send_tls13_tickets = 0;
         config.max_early_data_size = 0;
@@ -261,12 +255,8 @@ impl NodeCertificates {
     /// SDKs support nothing newer. A client certificate is optional, but always requested, since AWS's SDKs abort the
     /// handshake otherwise. Sessions are not resumed.
     pub fn mqtt_server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = crypto_provider();
-        let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13, &TLS12])?
-            .with_client_cert_verifier(asked)
-            .with_cert_resolver(Arc::clone(self.rest_certificate()) as _);
+        let asked = OptionalClientCertVerifier::new(crypto_provider().signature_verification_algorithms);
+        let mut config = server_config(&[&TLS13, &TLS12], asked, Arc::clone(self.rest_certificate()) as _)?;
         config.alpn_protocols = vec![b"mqtt".to_vec(), b"x-amzn-mqtt-ca".to_vec()];
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -282,10 +272,7 @@ impl CertificateFiles {
 }
 
 fn https_server_config(certificate: Arc<SwappableCertificate>) -> Result<ServerConfig, TlsError> {
-    let mut config = ServerConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13, &TLS12])?
-        .with_no_client_auth()
-        .with_cert_resolver(certificate);
+    let mut config = server_config(&[&TLS13, &TLS12], Arc::new(NoClientAuth), certificate)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }
@@ -358,7 +345,7 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, TlsError> {
 /// Builds the TLS configuration of a gateway that presents the certificate `shown`, if any. That certificate's dates
 /// are not checked.
 pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
-    let config = ClientConfig::builder_with_details(x25519_provider(), Arc::new(FixedTime))
+    let config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots_of(ca_pem)?);
     let mut config = match shown {

@@ -15,9 +15,11 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::NoClientAuth;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{DEFAULT_VERSIONS, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -26,6 +28,7 @@ use twin_automation::store::{EditAuthor, TokenRefusal};
 use twin_core::limits::EDIT_TOKEN_HASH_PREFIX;
 use twin_gateway::TwinId;
 use twin_gateway_content::HostLimit;
+use twin_tls_client::{crypto_provider, server_config};
 
 use super::edits;
 use super::problem::{Problem, Response, empty, ok, response};
@@ -97,10 +100,8 @@ fn load_tls(file: &Path) -> anyhow::Result<(ServerConfig, String)> {
     let pem = twin_small_file::read_small_file(file, crate::limits::PEM_BYTES_MAX)?;
     let chain = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>()?;
     let public = twin_transports::auth::read_certificate(chain.first().context("the file contains no certificate")?)?;
-    let config = ServerConfig::builder_with_provider(twin_tls_client::crypto_provider())
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&pem)?)?;
+    let own = CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pem)?, &crypto_provider())?;
+    let config = server_config(DEFAULT_VERSIONS, Arc::new(NoClientAuth), Arc::new(SingleCertAndKey::from(own)))?;
     Ok((config, format!("sha256//{}", base64::engine::general_purpose::STANDARD.encode(public.sha256))))
 }
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _};
 use ring::digest::{SHA256, digest};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use twin_tls_client::crypto_provider;
+use twin_tls_client::{crypto_provider, server_config};
 
 use super::ca::{ca_params, read_ca, read_if_there};
 use super::error::TlsError;
-use super::key_exchange::x25519_provider;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
 use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, generate_key, named, roots_of, set_no_expiry};
 use crate::auth::OptionalClientCertVerifier;
@@ -134,12 +134,10 @@ impl PeerTls {
     /// Builds the server configuration. It requests a client certificate, whose key the caller checks once the
     /// connection is established.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let provider = x25519_provider();
+        let provider = crypto_provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(asked)
-            .with_single_cert(vec![self.certificate.clone()], self.key())?;
+        let own = CertifiedKey::from_der(vec![self.certificate.clone()], self.key(), &provider)?;
+        let mut config = server_config(&[&TLS13], asked, Arc::new(SingleCertAndKey::from(own)))?;
         config.alpn_protocols = vec![PEER_ALPN.to_vec()];
         config.send_tls13_tickets = 0;
         config.max_early_data_size = 0;
@@ -150,7 +148,7 @@ impl PeerTls {
     /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own
     /// certificate.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_details(x25519_provider(), Arc::new(FixedTime))
+        let mut config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(FixedTime))
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots_of(&self.ca_pem)?)
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())?;

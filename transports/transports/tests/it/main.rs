@@ -20,6 +20,7 @@ mod gateway_memory;
 mod handshake;
 mod hostile;
 mod interning;
+mod key_exchange;
 mod node_cost;
 mod packets;
 mod provenance;
