@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, timeout};
+use twin_transports::connector::connect_tcp;
 
 use crate::limits::{TUNNEL_ABANDONED_AFTER, TUNNEL_CHUNK_BYTES, TUNNEL_IDLE_MAX, TUNNEL_WAIT, TUNNELS_MAX};
 
@@ -87,12 +87,11 @@ impl Tunnels {
         let Some(address) = self.targets.get(&target) else {
             bail!("there is no tunnel target {target:.64}: add it to TWIN_AGENT_TUNNELS on the box, as NAME=HOST:PORT");
         };
-        let connected = timeout(TUNNEL_WAIT, TcpStream::connect(address.as_str())).await;
+        let connected = timeout(TUNNEL_WAIT, connect_tcp(address.as_str())).await;
         let stream = connected
             .map_err(std::io::Error::from)
             .and_then(|stream| stream)
             .with_context(|| format!("cannot reach tunnel target {target}"))?;
-        stream.set_nodelay(true)?;
         let (reader, writer) = stream.into_split();
         let now = Instant::now();
         let connection = Arc::new(Connection { reader: reader.into(), writer: writer.into() });

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use twin_automation::{Item, Sink, SinkFormat, SinkTarget};
 use twin_core::clock::Clock;
 use twin_core::ids::SiteId;
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::connect::{Route, TlsSettings};
 use crate::endpoint::{AllowedHost, Endpoint};
@@ -106,8 +107,7 @@ impl SinkClient {
 
         let mut secrets = endpoint.secrets();
         secrets.extend(authorization(sink.format, &target, &endpoint).map(|(_, credentials)| credentials));
-        let proxy_login = route.proxy.as_ref().and_then(|proxy| proxy.basic_auth()?.to_str().ok());
-        secrets.extend(proxy_login.map(str::to_owned));
+        secrets.extend(route.proxy.iter().flat_map(HttpProxy::secrets));
 
         Ok(Self {
             format: sink.format,

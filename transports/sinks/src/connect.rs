@@ -2,21 +2,18 @@
 
 use std::io;
 
-use http::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::proxy::matcher::Intercept;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tower_service::Service as _;
 use twin_automation::{SinkTarget, SinkTls};
 use twin_small_file::trusted_certificates;
 use twin_tls_client::{Identity, Trusted, client_config, explain};
+use twin_transports::connector::connect_tcp;
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::endpoint::Endpoint;
-use crate::error::{SendError, root_cause};
+use crate::error::SendError;
 use crate::limits::{KEY_BYTES_MAX, PEM_BYTES_MAX};
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -72,23 +69,22 @@ impl TlsSettings {
 /// The settings for connecting to a receiver. A route connects only to the endpoint's host or to the proxy.
 pub(crate) struct Route {
     pub(crate) endpoint: Endpoint,
-    pub(crate) proxy: Option<Intercept>,
+    pub(crate) proxy: Option<HttpProxy>,
     pub(crate) tls: TlsSettings,
 }
 
 impl Route {
     /// Returns the proxy, if requests are sent to it as plain HTTP for forwarding. For a TLS endpoint, a proxy only
     /// provides a tunnel.
-    pub(crate) fn forwarding_proxy(&self) -> Option<&Intercept> {
+    pub(crate) fn forwarding_proxy(&self) -> Option<&HttpProxy> {
         self.proxy.as_ref().filter(|_| !self.endpoint.is_tls())
     }
 
     pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>, SendError> {
         let endpoint = &self.endpoint;
         let tcp = self.connect_tcp().await.map_err(|cause| {
-            let proxy = self.proxy.as_ref().and_then(|proxy| proxy.uri().authority());
-            let through = proxy.map_or_default(|proxy| format!(" through the proxy {proxy}"));
-            SendError::connection(&format!("cannot connect to {endpoint}{through}"), root_cause(&*cause))
+            let through = self.proxy.as_ref().map_or_default(|proxy| format!(" through the proxy {proxy}"));
+            SendError::connection(&format!("cannot connect to {endpoint}{through}"), cause.to_string())
         })?;
         if endpoint.is_tls() { self.start_tls(Box::new(tcp)).await } else { Ok(Box::new(tcp)) }
     }
@@ -112,23 +108,13 @@ impl Route {
         Ok(Box::new(connector.connect(name, tcp).await.map_err(failed)?))
     }
 
-    async fn connect_tcp(&self) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        // The connectors use only the host and port of this URI, so its scheme does not matter.
-        let receiver: Uri = format!("http://{}", self.endpoint.host_and_port()).parse()?;
-        let stream = match &self.proxy {
-            None => tcp.call(receiver).await?,
-            Some(proxy) if self.forwarding_proxy().is_some() => tcp.call(proxy.uri().clone()).await?,
-            Some(proxy) => {
-                let mut tunnel = Tunnel::new(proxy.uri().clone(), tcp);
-                if let Some(login) = proxy.basic_auth() {
-                    tunnel = tunnel.with_auth(login.clone());
-                }
-                tunnel.call(receiver).await?
-            }
-        };
-        Ok(stream.into_inner())
+    async fn connect_tcp(&self) -> io::Result<TcpStream> {
+        let receiver = self.endpoint.host_and_port();
+        match &self.proxy {
+            None => connect_tcp(&receiver).await,
+            Some(proxy) if self.endpoint.is_tls() => proxy.tunnel(&receiver).await,
+            Some(proxy) => connect_tcp(&proxy.to_string()).await,
+        }
     }
 }
 

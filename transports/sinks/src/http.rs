@@ -17,12 +17,12 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 use twin_core::clock::Clock;
 use twin_core::numbers::WallTime;
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::connect::{Route, Stream};
 use crate::error::{Rejection, SendError, root_cause};
@@ -63,8 +63,10 @@ impl HttpClient {
         secrets: &Secrets,
         clock: &dyn Clock,
     ) -> Result<(u16, Vec<u8>), SendError> {
-        if let Some(login) = self.route.forwarding_proxy().and_then(Intercept::basic_auth) {
-            request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
+        if let Some(login) = self.route.forwarding_proxy().and_then(HttpProxy::authorization) {
+            request
+                .headers_mut()
+                .insert(header::PROXY_AUTHORIZATION, login.try_into().expect("Base64 is valid in a header"));
         }
 
         let response = match self.client.request(request.clone()).await {

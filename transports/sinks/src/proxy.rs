@@ -1,7 +1,8 @@
 //! Chooses the proxy of a sink by `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 
 use http::Uri;
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::client::proxy::matcher::Matcher;
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::endpoint::Endpoint;
 
@@ -13,7 +14,7 @@ pub(crate) fn process_environment(name: &str) -> Option<String> {
 }
 
 /// Returns the proxy for an endpoint. An unusable proxy setting is an error, so that requests never bypass the proxy.
-pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Result<Option<Intercept>, String> {
+pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Result<Option<HttpProxy>, String> {
     let read = |name: &str| {
         [name, &name.to_lowercase()].into_iter().find_map(|name| environment(name).filter(|value| !value.is_empty()))
     };
@@ -28,10 +29,12 @@ pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Re
     if is_exempt(&receiver, endpoint.port(), &read("NO_PROXY").unwrap_or_default()) {
         return Ok(None);
     }
-    let proxy = Matcher::builder().all(proxy).build_lossy().intercept(&receiver);
-    // Do not quote the variable's value, which may contain a password.
-    let unusable = || format!("{variable} on this node must be http://[USER:PASSWORD@]HOST:PORT");
-    proxy.filter(|proxy| proxy.uri().scheme_str() == Some("http")).map(Some).ok_or_else(unusable)
+
+    // By convention, these variables may omit the scheme and the port.
+    let proxy = proxy.trim().trim_end_matches('/');
+    let url = if proxy.contains("://") { proxy.to_owned() } else { format!("http://{proxy}") };
+    let proxy = url.parse().or_else(|_| format!("{url}:80").parse());
+    proxy.map(Some).map_err(|error| format!("{variable} on this node is invalid: {error}"))
 }
 
 /// Whether `NO_PROXY` matches the receiver. Also handles ports and wildcards, which Go programs accept but `Matcher`
@@ -54,16 +57,16 @@ mod tests {
         let format = if url.starts_with("mqtt") { SinkFormat::Mqtt } else { SinkFormat::Webhook };
         let environment = |name: &str| variables.iter().find(|(own, _)| *own == name).map(|(_, value)| (*value).into());
         let proxy = proxy_for(&Endpoint::parse(url, format).unwrap(), &environment)?;
-        Ok(proxy.map(|proxy| proxy.uri().host().unwrap().to_owned()))
+        Ok(proxy.map(|proxy| proxy.to_string()))
     }
 
     #[test]
     fn the_scheme_chooses_the_variable() {
         let variables = [("HTTPS_PROXY", ""), ("https_proxy", "secure:3128"), ("HTTP_PROXY", "http://plain:3128/")];
         for (url, expected) in [
-            ("https://ops.example", Some("secure")),
-            ("https://127.0.0.1", Some("secure")),
-            ("http://ops.example", Some("plain")),
+            ("https://ops.example", Some("secure:3128")),
+            ("https://127.0.0.1", Some("secure:3128")),
+            ("http://ops.example", Some("plain:3128")),
             ("http://127.0.0.1:8086", None),
             ("http://localhost", None),
             ("http://[::1]", None),
@@ -93,8 +96,15 @@ mod tests {
     }
 
     #[test]
+    fn a_raw_password_is_never_taken_for_the_host() {
+        for (value, proxy) in [("http://me:p@ss@proxy:3128", "proxy:3128"), ("me:12/#?@proxy/", "proxy:80")] {
+            assert_eq!(chosen("https://ops.example", &[("HTTPS_PROXY", value)]).unwrap().as_deref(), Some(proxy));
+        }
+    }
+
+    #[test]
     fn an_unusable_proxy_is_neither_bypassed_nor_shown() {
-        for value in ["socks5://me:s3cret@proxy:1080", "https://proxy", "http://me:s3cret @proxy"] {
+        for value in ["socks5://me:s3cret@proxy:1080", "https://proxy", "http://me:s3cret", "http://me:s3cret@pro xy"] {
             let error = chosen("https://ops.example", &[("HTTPS_PROXY", value)]).unwrap_err();
             assert!(error.starts_with("HTTPS_PROXY") && !error.contains("s3cret"), "{error}");
         }

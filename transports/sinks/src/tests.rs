@@ -67,7 +67,7 @@ impl Server {
             let head = head.to_lowercase();
             self.heads.lock().push(head.clone());
             let Some(length) = head.lines().find_map(|line| line.strip_prefix("content-length: ")) else {
-                stream.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
+                stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 Connection established\r\n\r\n").await?;
                 stream = BufReader::new(Box::new(self.tls.accept(stream).await?));
                 continue;
             };
@@ -133,6 +133,14 @@ async fn a_proxy_forwards_plain_requests() {
     assert_eq!(send(&client, "a").await, Ok(Some(204)));
     let head = server.heads.lock().remove(0);
     assert!(head.starts_with("post http://ops.example:81/hook?a=b ") && head.contains(PROXY_LOGIN), "{head}");
+}
+
+#[tokio::test]
+async fn a_proxys_error_page_is_shown_without_the_password() {
+    let server = Server::start(407, "bad login me:p@ss (bWU6cEBzcw==)").await;
+    let client = server.client("http://ops.example/hook", json!({"format": "chat"}), "ops.example").unwrap();
+    let error = send(&client, "a").await.unwrap_err();
+    assert!(error.ends_with(": bad login me:*** (***)"), "{error}");
 }
 
 #[tokio::test]

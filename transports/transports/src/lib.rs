@@ -5,6 +5,7 @@
 //! - [`credit`] is flow control: it limits how much a gateway may send.
 //! - [`auth`] authenticates gateways, and [`refuse`] defines the reasons for refusing a connection.
 //! - [`link`] is the connection that a session runs on, and [`endpoint`] configures QUIC's limits.
+//! - [`connector`] tries all addresses of a host, and [`http_proxy`] tunnels through a proxy.
 //! - [`tls`] creates the node's certificates.
 //! - [`reset`] lets gateways detect a node restart through QUIC stateless resets.
 //! - [`open_files`] reserves file descriptors for the rest of the process.
@@ -13,11 +14,13 @@
 
 pub mod auth;
 pub mod codec;
+pub mod connector;
 pub mod credit;
 pub mod devices;
 pub mod endpoint;
 pub mod entropy;
 pub mod frames;
+pub mod http_proxy;
 pub mod intern;
 pub mod limits;
 pub mod link;

@@ -40,6 +40,16 @@ pub const PEER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// Idle timeout of a link between nodes. It is longer than a leader's lease, so that the lease expires before the links
 /// close.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before a host's next address is tried while earlier attempts are pending, as RFC 8305 recommends.
+pub const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Maximum length of a node address: a host name has at most 253 bytes, and a port at most 5 digits.
+pub const NODE_ADDRESS_BYTES_MAX: usize = 260;
+/// Longest URL of an HTTP proxy, with room for a token as its password.
+pub const HTTP_PROXY_URL_BYTES_MAX: usize = 4096;
+/// Maximum size of the heads of an HTTP proxy's interim and final responses; a typical head is under 1 KiB.
+pub const HTTP_PROXY_RESPONSE_BYTES_MAX: u64 = 16 * 1024;
+/// Maximum number of headers in an HTTP proxy's response.
+pub const HTTP_PROXY_HEADERS_MAX: usize = 64;
 
 use twin_core::knob::Knob;
 use twin_core::limits::{DEPTH_MAX, NESTING_MAX};

@@ -7,6 +7,7 @@ use quinn::Connection;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use twin_transports::auth::export;
+use twin_transports::connector::connect_any;
 use twin_transports::peers::{connect_peer, peer_key};
 
 use super::links::PeerLinks;
@@ -64,8 +65,11 @@ impl PeerLinks {
     }
 
     async fn connect_to(&self, peer: &str) -> io::Result<Connection> {
-        let addr = tokio::net::lookup_host(peer).await?.next().ok_or(io::ErrorKind::NotFound)?;
-        connect_peer(&self.inner.endpoint, addr).await.map_err(io::Error::other)
+        connect_any(
+            peer,
+            |addr| async move { connect_peer(&self.inner.endpoint, addr).await.map_err(io::Error::other) },
+        )
+        .await
     }
 
     /// Returns this node's lineage, and whether it leads the registry's group.

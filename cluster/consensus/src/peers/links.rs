@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
+use twin_transports::connector::connect_any;
 use twin_transports::peers::{SideChannelConfig, connect_peer, peer_endpoint, peer_key};
 use twin_transports::tls::PeerTls;
 
@@ -312,34 +313,26 @@ impl PeerLinks {
 
     async fn connect(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
         let unknown = || io::Error::new(io::ErrorKind::NotFound, "the node is not a cluster member");
-        let member = self.inner.nodes.by_replica(to).ok_or_else(unknown)?;
+        let member = &self.inner.nodes.by_replica(to).ok_or_else(unknown)?;
 
-        let mut last =
-            io::Error::new(io::ErrorKind::NotFound, format!("{:?} does not resolve to an address", member.peer));
-        for addr in tokio::net::lookup_host(&member.peer).await? {
-            let connected = match self.side_links(carries) {
+        let connect = |addr| async move {
+            let connection = match self.side_links(carries) {
                 None => connect_peer(&self.inner.endpoint, addr).await.map_err(|error| {
                     if error.is_untrusted_certificate() {
                         self.inner.foreign_nodes.record_displaced(to);
                     }
                     io::Error::other(error)
-                }),
-                Some(links) => links.connect(&self.inner.endpoint, addr).await,
+                })?,
+                Some(links) => links.connect(&self.inner.endpoint, addr).await?,
             };
-            match connected {
-                Ok(connection) if peer_key(&connection) == Some(member.key) => {
-                    self.inner.foreign_nodes.clear_displaced(to);
-                    return Ok(connection);
-                }
-                Ok(connection) => {
-                    connection.close(0_u32.into(), b"a different node than expected responds at this address");
-                    last = io::Error::other(format!("the node at {addr} is not {}", member.name));
-                }
-                Err(error) => last = error,
+            if peer_key(&connection) != Some(member.key) {
+                connection.close(0_u32.into(), b"a different node than expected responds at this address");
+                return Err(io::Error::other(format!("the node at {addr} is not {}", member.name)));
             }
-        }
-
-        Err(last)
+            self.inner.foreign_nodes.clear_displaced(to);
+            Ok(connection)
+        };
+        connect_any(member.peer.as_str(), connect).await
     }
 
     /// Closes all connections.

@@ -3,8 +3,8 @@
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
+use twin_transports::connector::connect_tcp;
 
 use super::serial::SerialPort;
 use super::settings::Transport;
@@ -23,11 +23,7 @@ pub(super) struct Line {
 impl Line {
     pub(super) async fn open(transport: &Transport) -> io::Result<Self> {
         let stream: Box<dyn Stream> = match transport {
-            Transport::Tcp(host) | Transport::RtuOverTcp(host) => {
-                let stream = TcpStream::connect(host).await?;
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
+            Transport::Tcp(host) | Transport::RtuOverTcp(host) => Box::new(connect_tcp(host).await?),
             Transport::Serial(path, settings) => Box::new(SerialPort::open(path, *settings)?),
         };
         Ok(Self::new(stream))

@@ -5,9 +5,9 @@
 
 use anyhow::{Context as _, anyhow, bail};
 use percent_encoding::percent_decode_str;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use twin_mqtt_client::{Client, Error, Login, Transport, Version};
+use twin_transports::connector::connect_tcp;
 
 use super::Rule;
 use super::filters::Filters;
@@ -74,8 +74,7 @@ impl Broker {
 
     async fn log_in(&self, version: Version, client_id: &str, is_clean: bool) -> anyhow::Result<Client> {
         let open = async {
-            let stream = TcpStream::connect(&self.address).await?;
-            stream.set_nodelay(true)?;
+            let stream = connect_tcp(&self.address).await?;
             anyhow::Ok(match &self.tls {
                 Some(tls) => tls.connect(stream).await?,
                 None => Box::new(stream) as Box<dyn Transport>,

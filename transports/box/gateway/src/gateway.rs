@@ -16,12 +16,12 @@ use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_transports::entropy::{Entropy, SystemEntropy};
 use twin_transports::frames::health::{Health, HealthError};
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::core::attaching::TwinLink;
 use crate::core::{CoreSettings, GatewayCore};
 use crate::error::{OpenError, ReportError};
 use crate::health::GatewayHealth;
-use crate::http_proxy::HttpProxy;
 use crate::lan::Neighbourhood;
 use crate::limits::{FLASH_BYTES_PER_DAY_MIN, NODE_ADDRESS_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::method::{MethodAnswer, MethodCall};

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+pub use twin_transports::limits::{
+    HTTP_PROXY_HEADERS_MAX, HTTP_PROXY_RESPONSE_BYTES_MAX, HTTP_PROXY_URL_BYTES_MAX, NODE_ADDRESS_BYTES_MAX,
+};
+
 /// Bytes preallocated at the beginning of the outbox file, so that the gateway has the dozen pages that it needs to
 /// start even on a full disk. redb's initial file is larger, but sparse.
 pub const OUTBOX_KEPT_BYTES: u64 = 1024 * 1024;
@@ -152,8 +156,6 @@ pub const RECONNECT_CAP_MIN: Duration = Duration::from_millis(500);
 pub const RECONNECT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of nodes that a gateway remembers: several times the size of a typical cluster.
 pub const NODES_MAX: usize = 16;
-/// Maximum length of a node address: a host name has at most 253 bytes, and a port at most 5 digits.
-pub const NODE_ADDRESS_BYTES_MAX: usize = 260;
 /// Maximum size of `nodes.json`: enough for the maximum number of nodes with the longest names, and a CA.
 pub const NODES_FILE_BYTES_MAX: u64 = 32 * 1024;
 /// Maximum number of addresses tried in one search for the active node: two per node.
@@ -417,9 +419,3 @@ pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 pub const PROBES: usize = 3;
 /// Timeout of a probe: twice the round-trip time over a geostationary satellite.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Longest URL of an HTTP proxy, with room for a token as its password.
-pub const HTTP_PROXY_URL_BYTES_MAX: usize = 4096;
-/// Maximum size of the head of an HTTP proxy's response; a typical head is under 1 KiB.
-pub const HTTP_PROXY_RESPONSE_BYTES_MAX: u64 = 16 * 1024;
-/// Maximum number of headers in an HTTP proxy's response.
-pub const HTTP_PROXY_HEADERS_MAX: usize = 64;

@@ -1,8 +1,10 @@
 //! Parses and validates lists of node addresses.
 
 use std::fmt;
-use std::net::{Ipv6Addr, SocketAddr};
 use std::str::FromStr;
+
+use twin_transports::connector::check_address;
+pub(crate) use twin_transports::connector::is_address as is_node;
 
 use crate::limits::{NODE_ADDRESS_BYTES_MAX, NODES_MAX};
 
@@ -62,7 +64,7 @@ impl FromStr for NodeList {
             if count > NODES_MAX {
                 return Err(NodeListError::TooMany { count: text.split(',').count() });
             }
-            if let Err(why) = check(address) {
+            if let Err(why) = check_address(address) {
                 let address = address.chars().take(NODE_ADDRESS_BYTES_MAX / 4).collect();
                 return Err(NodeListError::Address { address, why });
             }
@@ -78,42 +80,6 @@ impl fmt::Display for NodeList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join(","))
     }
-}
-
-/// Returns whether `address` is a single valid node address.
-pub(crate) fn is_node(address: &str) -> bool {
-    !address.contains(',') && check(address).is_ok()
-}
-
-fn check(address: &str) -> Result<(), &'static str> {
-    if address.is_empty() {
-        return Err("the address is empty");
-    }
-    if address.len() > NODE_ADDRESS_BYTES_MAX {
-        return Err("the address is too long");
-    }
-    if address.contains('/') {
-        return Err("the address looks like a URL or a path");
-    }
-    if address.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err("the address contains whitespace");
-    }
-
-    let port = if let Ok(address) = address.parse::<SocketAddr>() {
-        Some(address.port())
-    } else {
-        let (host, port) = address.rsplit_once(':').ok_or("the port is missing")?;
-        if host.is_empty() {
-            return Err("the host is missing");
-        }
-        // An IPv6 host without brackets is accepted if everything before the last colon is a valid address.
-        if host.contains([':', '[', ']']) && host.parse::<Ipv6Addr>().is_err() {
-            return Err("write an IPv6 address as [::1]:8443");
-        }
-        port.parse().ok()
-    };
-
-    port.filter(|port| *port > 0).map(drop).ok_or("the port must be a number from 1 to 65535")
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use twin_core::clock::Clock;
 use twin_transports::entropy::Entropy;
+use twin_transports::http_proxy::HttpProxy;
 
 use crate::availability::Tracker;
 use crate::core::GatewayCore;
 use crate::core::twin::AckReceiver;
 use crate::feature_requests::FeatureRequests;
-use crate::http_proxy::HttpProxy;
 use crate::lan::Neighbourhood;
 use crate::method::MethodHandlers;
 use crate::options::TraceBatch;

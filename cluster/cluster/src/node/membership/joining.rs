@@ -6,17 +6,18 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Weak;
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use quinn::{Connection, RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use twin_consensus::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
 use twin_consensus::peers::wire::{self, ClusterIncarnation, PeerRequest, PeerStreamHeader};
 use twin_core::refusal::Refusal;
 use twin_storage::FORMAT_READ;
 use twin_storage::consensus::{Raft, ReplicaId};
+use twin_transports::connector::connect_any;
 use twin_transports::peers::{connect_peer, guest_endpoint, peer_key};
 use twin_transports::tls::PeerTls;
 
@@ -304,21 +305,28 @@ pub(super) async fn ask(
     unanswered: u32,
 ) -> Result<(JoinAnswer, Option<[u8; 32]>), JoinError> {
     let time_limit = PEER_CONNECT_TIMEOUT.saturating_mul(unanswered.saturating_add(1)).min(JOIN_ANSWER_TIMEOUT_MAX);
-    let unreachable = |cause| JoinError::Unreachable { peer: peer.to_owned(), cause };
-    let asked = async {
-        let found = tokio::net::lookup_host(peer).await.map_err(unreachable)?.next();
-        let no_address = || io::Error::new(io::ErrorKind::NotFound, format!("{peer:?} does not resolve to an address"));
-        let addr: SocketAddr = found.ok_or_else(|| unreachable(no_address()))?;
-        let endpoint = guest_endpoint(addr, tls).map_err(|error| unreachable(io::Error::other(error)))?;
-        let connection = connect_peer(&endpoint, addr).await.map_err(|error| match error {
-            error if error.is_untrusted_certificate() => JoinError::OtherCluster { peer: peer.to_owned() },
-            error if error.is_standby_refusal() => JoinError::NotForNodes { peer: peer.to_owned() },
-            error => unreachable(io::Error::other(error)),
-        })?;
-        let answer = send_request(&connection, request).await.map_err(unreachable)?;
-        Ok((answer, peer_key(&connection)))
+
+    // The error of an address that responded. It explains a failure better than the silence of the other addresses.
+    let wrong_node = OnceLock::new();
+    let noted = &wrong_node;
+    let connect = |addr| async move {
+        let endpoint = guest_endpoint(addr, tls).map_err(io::Error::other)?;
+        let connected = connect_peer(&endpoint, addr).await.inspect_err(|error| {
+            if error.is_untrusted_certificate() {
+                noted.get_or_init(|| JoinError::OtherCluster { peer: peer.to_owned() });
+            } else if error.is_standby_refusal() {
+                noted.get_or_init(|| JoinError::NotForNodes { peer: peer.to_owned() });
+            }
+        });
+        connected.map_err(io::Error::other)
     };
-    timeout(time_limit, asked).await.unwrap_or_else(|late| Err(unreachable(late.into())))
+
+    let unreachable = |cause| JoinError::Unreachable { peer: peer.to_owned(), cause };
+    let deadline = Instant::now() + time_limit;
+    let connection = timeout_at(deadline, connect_any(peer, connect)).await.unwrap_or_else(|late| Err(late.into()));
+    let connection = connection.map_err(|cause| wrong_node.into_inner().unwrap_or_else(|| unreachable(cause)))?;
+    let answer = timeout_at(deadline, send_request(&connection, request)).await.unwrap_or_else(|late| Err(late.into()));
+    Ok((answer.map_err(unreachable)?, peer_key(&connection)))
 }
 
 async fn send_request(connection: &Connection, request: &JoinRequest) -> io::Result<JoinAnswer> {

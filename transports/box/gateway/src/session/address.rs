@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use tokio::net::TcpStream;
+use twin_transports::http_proxy::HttpProxy;
 use twin_transports::link::set_tcp_options;
-
-use crate::http_proxy::HttpProxy;
 
 /// Where a gateway connects to reach a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

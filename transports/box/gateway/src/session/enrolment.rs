@@ -18,11 +18,11 @@ use twin_transports::codec::Frame;
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::fleet::{Enrol, EnrolAnswer, check_serial, enrolment_proof_input};
 use twin_transports::frames::session::StreamClass;
+use twin_transports::http_proxy::HttpProxy;
 use twin_transports::limits::{CREDENTIALS_BYTES_MAX, SELF_TEST_BYTES_MAX};
 use twin_transports::link::Link;
 use twin_transports::private_file;
 
-use crate::http_proxy::HttpProxy;
 use crate::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, FAREWELL_TIMEOUT};
 use crate::nodes::NodeList;
 use crate::session::address::NodeAddress;

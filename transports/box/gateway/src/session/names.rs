@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
+use twin_transports::http_proxy::HttpProxy;
 
-use crate::http_proxy::HttpProxy;
 use crate::limits::NEXT_NODE_AFTER;
 use crate::nodes::NodeList;
 use crate::session::address::NodeAddress;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 use twin_transports::entropy::{Entropy, random_array};
+use twin_transports::http_proxy::HttpProxy;
 
-use crate::http_proxy::HttpProxy;
 use crate::limits::{PROBE_TIMEOUT, PROBES};
 use crate::session::address::NodeAddress;
 
