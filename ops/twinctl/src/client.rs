@@ -94,17 +94,30 @@ impl Client {
         Ok(Self { rest, cell: None, probes: NodeProbes::default() })
     }
 
-    /// Reorders the addresses to start with the first node that answers a probe, or with the last node if none does.
+    /// Reorders the addresses to start with the first ready node, or else the first that responds, or else the last.
     /// Skipped nodes are tried afterwards.
     ///
     /// The kernel accepts connections even for a hung process. A request sent to such a node would wait for the full
     /// timeout, and a write could then not be retried on another node.
     pub(crate) fn starting_at_responsive_node(self) -> Result<Self, CommandError> {
-        let probe = Request::new(Method::HEAD, ApiPath::root("healthz")).timeout(PROBE_TIMEOUT);
-        let is_silent = |base: &&String| !self.at(base).is_ok_and(|node| node.rest.exchange(&probe).is_ok());
+        let probe = Request::new(Method::HEAD, ApiPath::root("readyz")).timeout(PROBE_TIMEOUT);
         let mut bases = self.bases().to_vec();
-        let skipped = bases.iter().take(bases.len() - 1).take_while(is_silent).count();
-        bases.rotate_left(skipped);
+        let last = bases.len() - 1;
+        let mut chosen = None;
+        for (index, base) in bases.iter().enumerate() {
+            // The last node needs no probe if it is the only candidate left.
+            if index == last && chosen.is_none() {
+                break;
+            }
+            let Ok(response) = self.at(base)?.rest.exchange(&probe) else { continue };
+            if response.status.is_success() {
+                chosen = Some(index);
+                break;
+            }
+            chosen.get_or_insert(index);
+        }
+
+        bases.rotate_left(chosen.unwrap_or(last));
         Ok(Self { rest: self.rest.at(read_urls(&bases.join(","))?), ..self })
     }
 

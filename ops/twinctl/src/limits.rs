@@ -120,7 +120,7 @@ pub(crate) const FLAP_SESSIONS_PER_HOUR_MAX: f64 = 6.0;
 pub(crate) const RECENT_ELECTIONS_MAX: u64 = 5;
 /// Maximum number of names listed in a finding. The rest are only counted.
 pub(crate) const NAMES_LISTED_MAX: usize = 5;
-/// Timeout for probing one of several nodes. `/healthz` takes one round trip, and a slower node is merely tried later.
+/// Timeout for probing one of several nodes. A probe takes one round trip, and a slower node is merely tried later.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the TCP connection attempt that follows a timed-out probe, to tell a hung node from an unreachable one.
 /// Allows for one round trip between continents.

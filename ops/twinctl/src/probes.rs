@@ -63,16 +63,19 @@ fn probe(node: twin_client::Client) -> ProbeOutcome {
     match within(PROBE_TIMEOUT, move || node.exchange(&request).map(drop).map_err(|error| error.to_string())) {
         Some(Ok(())) => ProbeOutcome::Responded,
         Some(Err(error)) => ProbeOutcome::Failed(error),
-        None if within(PROBE_CONNECT_TIMEOUT, move || connect(&base)).flatten().is_some() => ProbeOutcome::Hangs,
+        None if within(PROBE_CONNECT_TIMEOUT, move || connect(&base, PROBE_CONNECT_TIMEOUT)).flatten().is_some() => {
+            ProbeOutcome::Hangs
+        }
         None => ProbeOutcome::Unreachable,
     }
 }
 
-fn connect(base: &str) -> Option<TcpStream> {
+/// Connects to the host of the URL `base`, and allows `timeout` for each of its addresses.
+pub(crate) fn connect(base: &str, timeout: Duration) -> Option<TcpStream> {
     let uri: Uri = base.parse().ok()?;
     let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
     let mut addresses = (uri.host()?.trim_matches(['[', ']']), port).to_socket_addrs().ok()?;
-    addresses.find_map(|address| TcpStream::connect_timeout(&address, PROBE_CONNECT_TIMEOUT).ok())
+    addresses.find_map(|address| TcpStream::connect_timeout(&address, timeout).ok())
 }
 
 /// Runs `work` on its own thread, which is abandoned after `timeout`. A request's own timeout covers neither DNS nor

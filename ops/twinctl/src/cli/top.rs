@@ -46,7 +46,8 @@ pub(crate) struct Cli {
 #[derive(Args, Debug)]
 pub(crate) struct ConnectionArgs {
     /// The node's REST URL: http://127.0.0.1:8080 (plain HTTP on loopback only) or https://host:port. For a cluster,
-    /// give several, separated by commas; the next is tried if a node is unreachable or knows of no active node.
+    /// give several, separated by commas; a ready node is preferred, and the next is tried if a node is unreachable or
+    /// knows of no active node.
     #[arg(long, env = "TWINMESH_URL", value_name = "URL", global = true)]
     pub(crate) url: Option<String>,
     /// File containing the admin token, such as `admin.token` in the node's data directory.

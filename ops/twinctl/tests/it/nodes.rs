@@ -1,5 +1,8 @@
 //! Tests `twinctl` with several nodes listed in `--url`.
 
+use std::io::Write as _;
+
+use twin_node_harness::http::{Listener, Received};
 use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, events, json, lines, problem};
@@ -32,6 +35,38 @@ fn a_node_that_hangs_is_skipped_before_a_change_is_sent() {
     let ran = Operator::new().run(&list, &["twin", "patch", "a", "{}"]);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(server.asked().line, "PATCH /api/v1/twins/a");
+}
+
+/// Starts a mock of a node that is alive but not ready, and returns its URL.
+fn starting_node() -> String {
+    let listener = Listener::bind(None);
+    let url = format!("http://{}", listener.addr);
+    std::thread::spawn(move || {
+        loop {
+            let mut stream = listener.accept();
+            let Ok(request) = Received::read(&mut stream) else { continue };
+            let response = if request.line.ends_with("/healthz") {
+                answer("200 OK", "", "")
+            } else {
+                problem("503 Service Unavailable", "", r#"{"code":"not-ready","detail":"the node is starting"}"#)
+            };
+            drop(stream.write_all(response.as_bytes()));
+        }
+    });
+    url
+}
+
+#[test]
+fn a_ready_node_is_preferred_to_a_starting_node() {
+    let starting = starting_node();
+    let ready = Server::start([json("200 OK", TWIN)]);
+    let operator = Operator::new();
+    let ran = operator.run(&format!("{starting},{}", ready.url()), &["twin", "patch", "a", "{}"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(ready.asked().line, "PATCH /api/v1/twins/a");
+
+    let ran = operator.run(&format!("{starting},http://{}", free_local()), &["twin", "get", "a"]);
+    assert!(ran.stderr.contains("the node is starting"), "without a ready node, a live one is asked: {ran:?}");
 }
 
 #[test]

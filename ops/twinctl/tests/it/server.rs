@@ -14,7 +14,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The health probe with which `twinctl` picks one of several nodes. The server answers it without consuming a scripted
 /// response.
-const PROBE: &str = "HEAD /healthz";
+const PROBE: &str = "HEAD /readyz";
 
 /// A request that a client sent.
 #[derive(Debug)]

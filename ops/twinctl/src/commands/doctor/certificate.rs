@@ -1,7 +1,6 @@
 //! Checks the expiry of the node's certificate and of the trusted CA.
 
 use std::io::Write as _;
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -63,7 +62,6 @@ pub(super) fn check(
 fn served(base: &str, roots: &[CertificateDer<'static>]) -> Option<CertificateDer<'static>> {
     let uri: Uri = base.parse().ok()?;
     let host = uri.host()?.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let address = (host.as_str(), uri.port_u16().unwrap_or(443)).to_socket_addrs().ok()?.next()?;
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots.iter().cloned());
     let config = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider())
@@ -72,7 +70,7 @@ fn served(base: &str, roots: &[CertificateDer<'static>]) -> Option<CertificateDe
         .with_root_certificates(store)
         .with_no_client_auth();
     let mut connection = ClientConnection::new(Arc::new(config), ServerName::try_from(host).ok()?).ok()?;
-    let mut stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).ok()?;
+    let mut stream = crate::probes::connect(base, CONNECT_TIMEOUT)?;
     stream.set_read_timeout(Some(CONNECT_TIMEOUT)).ok()?;
     while connection.is_handshaking() {
         connection.complete_io(&mut stream).ok()?;
