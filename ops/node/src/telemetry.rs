@@ -63,11 +63,6 @@ pub struct Telemetry {
 pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     let filter = EnvFilter::try_new(&options.filter)
         .map_err(|cause| TelemetryError::Filter { filter: options.filter.clone(), cause: cause.to_string() })?;
-    let exporter = SpanExporterHandle::start(ExporterOptions {
-        service: "twind",
-        endpoint: options.otlp_endpoint.as_deref(),
-        sample_ratio: options.sample_ratio,
-    })?;
     let logs = tracing_subscriber::fmt::layer().with_writer(LogLine);
     let logs = if options.json {
         logs.json().with_filter(filter).boxed()
@@ -78,6 +73,12 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     tracing_subscriber::registry().with(logs).try_init().map_err(|_| TelemetryError::Twice)?;
     LOG.start();
     log_panics();
+
+    let exporter = SpanExporterHandle::start(ExporterOptions {
+        service: "twind",
+        endpoint: options.otlp_endpoint.as_deref(),
+        sample_ratio: options.sample_ratio,
+    })?;
     Ok(Telemetry { exporter })
 }
 

@@ -14,8 +14,8 @@ use ureq::Agent;
 use ureq::http::Uri;
 use ureq::tls::{ClientCert, PrivateKey, TlsConfigBuilder};
 
-use crate::limits::{ANSWER_BYTES_MAX, PEM_BYTES_MAX, TIMEOUT_DEFAULT};
-use crate::variables::of_exporter;
+use crate::limits::{ANSWER_BYTES_MAX, PEM_BYTES_MAX};
+use crate::variables::{of_exporter, plain};
 
 /// Sends the exporter's requests to the collector.
 #[derive(Debug)]
@@ -23,12 +23,13 @@ pub(crate) struct OtlpHttpClient {
     /// The HTTP agent. Created at the first request, so that tracing never prevents a node from starting. Creation is
     /// retried with each request until the certificate files are readable.
     agent: Arc<OnceLock<Agent>>,
+    timeout: Duration,
     is_failing: AtomicBool,
 }
 
 impl OtlpHttpClient {
-    pub(crate) fn new() -> Self {
-        Self { agent: Arc::default(), is_failing: AtomicBool::new(false) }
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { agent: Arc::default(), timeout, is_failing: AtomicBool::new(false) }
     }
 
     /// Logs only transitions between success and failure, because a collector may be offline for days.
@@ -49,7 +50,8 @@ impl HttpClient for OtlpHttpClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let to = place(request.uri());
         let agent = Arc::clone(&self.agent);
-        let answer = tokio::task::spawn_blocking(move || send(&agent, request)).await;
+        let timeout = self.timeout;
+        let answer = tokio::task::spawn_blocking(move || send(&agent, request, timeout)).await;
         let answer = answer.map_err(HttpError::from).and_then(|answer| answer);
         let failure = match &answer {
             Ok(answer) if answer.status().is_success() => None,
@@ -68,11 +70,11 @@ fn place(uri: &Uri) -> String {
 }
 
 /// Sends a request, creating the agent first if necessary. Does blocking I/O.
-fn send(agent: &OnceLock<Agent>, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+fn send(agent: &OnceLock<Agent>, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, HttpError> {
     let agent = if let Some(made) = agent.get() {
         made
     } else {
-        let made = make_agent(request.uri())?;
+        let made = make_agent(request.uri(), timeout)?;
         agent.get_or_init(|| made)
     };
     let (parts, body) = request.into_parts();
@@ -80,14 +82,13 @@ fn send(agent: &OnceLock<Agent>, request: Request<Bytes>) -> Result<Response<Byt
     Ok(Response::from_parts(parts, read_body(body, ANSWER_BYTES_MAX)?.into()))
 }
 
-fn make_agent(to: &Uri) -> Result<Agent, HttpError> {
-    let timeout = of_exporter("TIMEOUT").and_then(|text| text.trim().parse().ok()).map(Duration::from_millis);
+fn make_agent(to: &Uri, timeout: Duration) -> Result<Agent, HttpError> {
     let tls = if to.scheme_str() == Some("https") { tls()? } else { trusting(&[]) };
-    Ok(config(tls).timeout_global(Some(timeout.unwrap_or(TIMEOUT_DEFAULT))).build().new_agent())
+    Ok(config(tls).timeout_global(Some(timeout)).build().new_agent())
 }
 
 fn tls() -> Result<TlsConfigBuilder, HttpError> {
-    let (file, pem) = match of_exporter("CERTIFICATE") {
+    let (file, pem) = match of_exporter("CERTIFICATE", plain::<String>) {
         Some(file) => (PathBuf::from(&file), read(&file)?),
         None => trusted_certificates(&["SSL_CERT_FILE"], PEM_BYTES_MAX)?,
     };
@@ -95,7 +96,7 @@ fn tls() -> Result<TlsConfigBuilder, HttpError> {
     if roots.is_empty() {
         return Err(format!("{} contains no certificate", file.display()).into());
     }
-    let own = match (of_exporter("CLIENT_CERTIFICATE"), of_exporter("CLIENT_KEY")) {
+    let own = match (of_exporter("CLIENT_CERTIFICATE", plain::<String>), of_exporter("CLIENT_KEY", plain::<String>)) {
         (Some(chain), Some(key)) => {
             Some(ClientCert::new_with_certs(&certificates(&read(&chain)?), PrivateKey::from_pem(&read(&key)?)?))
         }

@@ -1,8 +1,7 @@
 //! Exports the spans of [`twin_core::trace`] to an OpenTelemetry collector over HTTP or HTTPS.
 //!
-//! The standard `OTEL_` environment variables configure the exporter. An empty variable counts as unset, and
-//! command-line options take precedence. An unreachable collector blocks nothing: the failure is logged once, and so is
-//! the recovery.
+//! The standard `OTEL_` environment variables configure the exporter. Command-line options take precedence. An
+//! unreachable collector blocks nothing: the failure is logged once, and so is the recovery.
 
 mod client;
 mod exporter;

@@ -116,6 +116,94 @@ fn otel_variables_set_service_name_and_tls_collector() {
     assert!(!services.is_empty() && services.iter().all(|service| service == "store-nodes"), "{services:?}");
 }
 
+/// The result of [`trace_requests`].
+struct Traced {
+    exports: Vec<Vec<u8>>,
+    log: String,
+}
+
+impl Traced {
+    fn request_spans(&self) -> Vec<Span> {
+        let all = self.exports.iter().flat_map(|export| spans(export));
+        all.filter(|span| span.name == "GET /api/v1/twins/{id}").collect()
+    }
+}
+
+/// Starts a node with a collector and these variables, sends it `requests` requests without a `traceparent`, and stops it.
+fn trace_requests(requests: usize, variables: &[(&str, &str)]) -> Traced {
+    let collector = Collector::start();
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let mut variables: Vec<_> = variables.iter().map(|(name, value)| (*name, OsStr::new(value))).collect();
+    variables.push(("OTEL_EXPORTER_OTLP_ENDPOINT", OsStr::new(&collector.url)));
+    let node =
+        Twind::start_logging_with_env(&dir.path().join("data"), std::fs::File::create(&log).unwrap(), &variables);
+
+    for _ in 0..requests {
+        assert_eq!(node.request("GET", "twins/none", None).0, 404);
+    }
+    node.signal("-TERM");
+    assert!(node.wait().0.success());
+    Traced { exports: collector.exports.try_iter().collect(), log: std::fs::read_to_string(log).unwrap() }
+}
+
+#[test]
+fn otel_variables_may_be_empty_zero_or_upper_case() {
+    let traced = trace_requests(
+        3,
+        &[
+            ("OTEL_TRACES_SAMPLER", "ALWAYS_ON"),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "x-key=a%20b"),
+            ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", ""),
+            ("OTEL_EXPORTER_OTLP_TIMEOUT", "0"),
+            ("OTEL_BSP_EXPORT_TIMEOUT", "0"),
+            ("OTEL_SERVICE_NAME", "store-nodes"),
+            ("OTEL_RESOURCE_ATTRIBUTES", "service.name=other, region=north%2Ceast"),
+        ],
+    );
+
+    let services: Vec<_> = traced.request_spans().into_iter().map(|span| span.service).collect();
+    assert_eq!(services, ["store-nodes"; 3]);
+    let export = String::from_utf8_lossy(&traced.exports[0]);
+    assert!(export.contains("x-key: a b\r\n") && export.contains("north,east"), "{export}");
+    assert!(!traced.log.contains("OTEL_"), "{}", traced.log);
+}
+
+#[test]
+fn invalid_otel_variables_are_logged_and_ignored() {
+    let invalid = [
+        ("OTEL_SDK_DISABLED", "yes"),
+        ("OTEL_TRACES_EXPORTER", "zipkin"),
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "me:s3cret@collector"),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "Bearer s3cret"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "-1"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "brotli"),
+        ("OTEL_RESOURCE_ATTRIBUTES", "service.name=other,north"),
+        ("OTEL_BSP_MAX_QUEUE_SIZE", "0"),
+        ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "18446744073709551615"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "5s"),
+        ("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "many"),
+        ("OTEL_TRACES_SAMPLER_ARG", "2"),
+    ];
+    // This sampler's default ratio is 1.
+    let traced = trace_requests(3, &[&invalid[..], &[("OTEL_TRACES_SAMPLER", "traceidratio")]].concat());
+
+    let services: Vec<_> = traced.request_spans().into_iter().map(|span| span.service).collect();
+    assert_eq!(services, ["twind"; 3]);
+    for (name, _) in invalid {
+        assert_eq!(traced.log.matches(name).count(), 1, "{name}: {}", traced.log);
+    }
+    assert!(!traced.log.contains("s3cret"), "{}", traced.log);
+}
+
+#[test]
+fn an_unknown_sampler_is_logged_and_counts_as_unset() {
+    let traced = trace_requests(3, &[("OTEL_TRACES_SAMPLER", "jaeger_remote"), ("OTEL_TRACES_SAMPLER_ARG", "0")]);
+    assert_eq!(traced.request_spans(), []);
+    assert!(traced.log.contains("OTEL_TRACES_SAMPLER") && traced.log.contains("jaeger_remote"), "{}", traced.log);
+}
+
 #[test]
 fn export_failure_and_recovery_are_each_logged_once() {
     const REFUSED: usize = 3;
