@@ -8,6 +8,7 @@ use std::cell::LazyCell;
 
 use twin_core::numbers::WallTime;
 use twin_core::provenance::{Provenance, ReportOrigin};
+use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::twin::{HookedTurn, Twin};
 use twin_core::value::Value;
@@ -117,14 +118,21 @@ impl LateReadings<'_> {
         }
     }
 
-    /// Passes a late reading to the rules' late-reading phases, to series and to sinks.
-    pub(super) fn take(&mut self, turn: &mut Turn<'_, '_>, readings: &mut Readings<'_>, ops: &PackedReport) {
-        let Ok(past) = turn.hooked.twin_with(ops) else { return };
+    /// Passes a late reading to the rules' late-reading phases, to series and to sinks. Fails if the reading breaks a
+    /// document rule.
+    pub(super) fn take(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        readings: &mut Readings<'_>,
+        ops: &PackedReport,
+    ) -> Result<(), Refusal> {
+        let past = turn.hooked.twin_with(ops)?;
         let age_ms = ops.provenance().age_ms;
         if readings.age_of_place_ms(turn, age_ms).is_none() {
             self.find_past_spells(turn, ops, &past);
         }
         readings.record(turn, &Report { age_ms, ops: Some(ops.clone()), past: Some(Box::new(past)) });
+        Ok(())
     }
 
     /// Advances the late-reading phase of each rule that reads a value in `ops`, a report that the rules' live phases

@@ -18,7 +18,7 @@ use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::report::PackedReport;
 use twin_core::value::Value;
 use twin_mapping::{
-    Arrival, Object, Offsets, ReportPatch, Sample, ValueMap, Weighed, clock_path, is_unchanged, parse_message,
+    Arrival, Object, Offsets, ReportPatch, Sample, ValueMap, Weighed, clock_path, is_unchanged, merge, parse_message,
     plausible,
 };
 
@@ -132,13 +132,13 @@ impl DeviceMessages<'_, '_, '_> {
         errors.extend(samples.drain(..surplus).map(|_| too_many.to_owned()));
 
         let mut is_heard = false;
+        let mut cache = reported_values(self.turn);
         for sample in samples {
-            let cache = reported_values(self.turn);
             let is_repeat = sample.measured_at().is_some_and(|at| watch.freshness.has_reading(at))
                 && is_unchanged(&sample.values, &cache);
 
             for patch in patches_of(self.turn, map, sample, &cache, &mut watch, &mut errors) {
-                match self.apply_patch(&patch) {
+                match self.apply_patch(&patch, &mut cache) {
                     Ok(()) => is_heard |= patch.is_current() && !is_repeat,
                     Err(error) => errors.push(error),
                 }
@@ -169,9 +169,10 @@ impl DeviceMessages<'_, '_, '_> {
         let twin = self.turn.hooked.twin();
         if is_heard && report.ops.is_some() && (twin.is_direct() || twin.gateway().is_none()) {
             let mut patch = ReportPatch::live(Object::new());
-            expire_values(self.turn, map, &mut patch, &mut watch, &reported_values(self.turn));
+            let mut cache = reported_values(self.turn);
+            expire_values(self.turn, map, &mut patch, &mut watch, &cache);
             if !patch.values.is_empty()
-                && let Err(error) = self.apply_patch(&patch)
+                && let Err(error) = self.apply_patch(&patch, &mut cache)
             {
                 watch.last_error = Some((self.turn.hooked.now(), clipped(&error, AVAILABILITY_REASON_BYTES_MAX)));
             }
@@ -179,8 +180,8 @@ impl DeviceMessages<'_, '_, '_> {
         self.watch.store_watch(self.turn, watch);
     }
 
-    /// Applies a patch as a gateway's report.
-    fn apply_patch(&mut self, patch: &ReportPatch) -> Result<(), String> {
+    /// Applies a patch as a gateway's report, and keeps `cache`, the copy of the twin's reported values, up to date.
+    fn apply_patch(&mut self, patch: &ReportPatch, cache: &mut Object) -> Result<(), String> {
         follow_clock(self.turn, patch);
         let now = self.turn.hooked.now();
         let age_ms = plausible(patch.measured_at, now).map_or(0, |at| (now.get() - at.get()).max(0).cast_unsigned());
@@ -192,10 +193,10 @@ impl DeviceMessages<'_, '_, '_> {
 
         self.turn.is_approximate = provenance.is_approximate;
         if ops.provenance().origin == ReportOrigin::History {
-            self.turn.hooked.twin_with(&ops).map_err(|refusal| refusal.to_string())?;
-            self.late_readings.take(self.turn, self.readings, &ops);
+            self.late_readings.take(self.turn, self.readings, &ops).map_err(|refusal| refusal.to_string())?;
         } else if !patch.values.is_empty() {
             self.turn.hooked.report(&ops).map_err(|refusal| refusal.to_string())?;
+            merge(cache, patch.values.clone());
             declare_unknown(self.turn, patch);
             // Once this turn has reached its limit on transitions, rules are next evaluated in a follow-up turn, which
             // sees only the message's last reading. So evaluate this reading as a late reading.

@@ -102,7 +102,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
             self.readings.record(turn, report);
         }
         if let Some(ops) = &cause.history {
-            self.late_readings.take(turn, &mut self.readings, ops);
+            drop(self.late_readings.take(turn, &mut self.readings, ops));
         }
 
         let mut heard_age_ms = None;

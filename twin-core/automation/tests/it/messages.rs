@@ -182,3 +182,11 @@ fn later_messages_of_a_list_do_not_overtake_one_that_a_full_mailbox_refused() {
     assert!(is_taken(first, 0), "the retry");
     assert!(is_taken(next, 0));
 }
+
+#[test]
+fn each_reading_of_a_list_is_judged_by_the_values_of_the_readings_before_it() {
+    let mut fridge = probe(r#", "each": "/list""#);
+    fridge.wait(HOUR);
+    post(&mut fridge, &format!(r#"{{"list": [{{"t": 5, "at": {EPOCH_S}}}, {{"t": null, "at": {}}}]}}"#, EPOCH_S + 60));
+    assert_eq!(unknown(&fridge), ["/temperature"]);
+}
