@@ -35,6 +35,7 @@ mod several;
 mod slow_disk;
 mod slow_lead;
 mod slow_readers;
+mod slow_turns;
 mod spare;
 mod standstill;
 mod stuck_lead;

@@ -174,7 +174,8 @@ fn reservation_after(
 }
 
 impl GrainState {
-    pub(super) fn twin(&self) -> Option<&Twin> {
+    /// The twin; `None` until it is loaded.
+    pub fn twin(&self) -> Option<&Twin> {
         self.twin.as_ref()
     }
 

@@ -105,6 +105,11 @@ impl Twin {
         Some(self.existing.as_deref()?.desired.section())
     }
 
+    /// The stored size of the reported properties, in bytes; 0 if the twin does not exist.
+    pub fn reported_bytes(&self) -> usize {
+        self.existing.as_deref().map_or(0, |existing| existing.hot.reported.size_bytes())
+    }
+
     /// A copy of the reported properties, or `None` if the twin does not exist.
     pub fn reported(&self) -> Option<Reported> {
         Some(self.existing.as_deref()?.hot.reported.to_section())

@@ -7,13 +7,16 @@
 //! few messages, tasks and commits.
 //!
 //! **Invariants**
-//! - A grain with queued commands is assigned to exactly one activator, always the same one, until its queue is empty.
-//!   So the grain is loaded once, and its commands run in order.
+//! - A grain with queued commands is assigned to exactly one activator or slow lane at a time, until its queue is
+//!   empty. So the grain is loaded once, and its commands run in order.
 //! - Every caller is answered: when a worker is dropped, for whatever reason, its remaining commands are refused.
 
+use std::collections::BTreeMap;
+use std::hash::BuildHasher as _;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::{Grain, TurnBatch};
@@ -23,6 +26,8 @@ use twin_core::twin::Twin;
 use super::activation_queue::{ActivationQueue, GrainLoadJob};
 use super::loader::load_packed;
 use super::owner::GrainOwner;
+use super::slow_turns::{TurnMeter, is_long};
+use crate::cell::grains::limits::SLOW_LANES;
 
 /// A grain with queued commands.
 pub(super) struct PendingGrain {
@@ -95,7 +100,7 @@ impl<O: GrainOwner> ActivationWorker<O> {
         self.grains = warm;
         self.queue.push_cold(&self.owner, cold);
         if !self.grains.is_empty() {
-            self.run_queued(Vec::new());
+            self.run_queued(Vec::new(), false);
         }
     }
 
@@ -119,34 +124,74 @@ impl<O: GrainOwner> ActivationWorker<O> {
                         Err(refusal) => self.owner.grains().fail(&pending, &refusal),
                     }
                 }
-                self.run_queued(loaded);
+                self.run_queued(loaded, false);
             }
         }
     }
 
     /// Runs the grains' queued commands. `loaded` has the newly loaded twin of each grain, or is empty if all grains
-    /// are already loaded.
-    fn run_queued(&mut self, loaded: Vec<Twin>) {
+    /// are already loaded. In a slow lane, runs at least one turn.
+    fn run_queued(&mut self, loaded: Vec<Twin>, is_in_lane: bool) {
         let owner = Arc::clone(&self.owner);
         let table = owner.grains();
         let now = table.clock().wall();
         let mut turns = TurnBatch::new(&owner, now);
         let mut loaded = loaded.into_iter();
+        let mut meter = TurnMeter::start();
+        let mut must_run = is_in_lane;
+        let mut is_slow = false;
+
         for pending in &self.grains {
             let guard = match loaded.next() {
                 Some(twin) => pending.grain.install_twin(&*owner, twin, now),
                 None => pending.grain.lock(),
             };
-            turns.take_all(guard, table.take_waiting(pending));
+            let reported_bytes = guard.twin().map_or(0, Twin::reported_bytes);
+            let mut waiting = table.take_waiting(pending);
+            let next = || {
+                meter.charge(1);
+                waiting.pop_front_if(|queued| {
+                    std::mem::take(&mut must_run)
+                        || meter.has_time() && !is_long(&*owner, &queued.command, || reported_bytes)
+                })
+            };
+            turns.take_all(guard, std::iter::from_fn(next));
+            if !waiting.is_empty() {
+                is_slow = true;
+                table.put_back(pending, waiting);
+            }
         }
         turns.give();
         drop(turns);
+
         // If grains have received more commands meanwhile, requeue these grains instead of running them again now, so
         // that other grains run first.
         let again: Vec<PendingGrain> =
             std::mem::take(&mut self.grains).into_iter().filter(|pending| table.still_waits(pending)).collect();
-        if !again.is_empty() {
+        if is_slow {
+            self.run_in_lanes(again);
+        } else if !again.is_empty() {
             self.queue.push(Arc::clone(&owner), again);
+        }
+    }
+
+    /// Queues loaded grains at the end of their sites' slow lanes.
+    fn run_in_lanes(&self, grains: Vec<PendingGrain>) {
+        let mut by_lane: BTreeMap<usize, Vec<PendingGrain>> = BTreeMap::new();
+        for pending in grains {
+            let hash = FixedState::default().hash_one(pending.grain.lock().twin().and_then(Twin::site));
+            by_lane.entry(hash as usize % SLOW_LANES).or_default().push(pending);
+        }
+
+        for (lane, mut grains) in by_lane {
+            // Rotate the grains, so that one with an endless queue starves no other.
+            grains.rotate_left(1);
+            let mut worker = Self::new(Arc::clone(&self.owner), grains, Arc::clone(&self.queue));
+            let lane = Arc::clone(&self.owner.grains().slow_lanes[lane]);
+            tokio::spawn(async move {
+                let _lane = lane.lock().await;
+                drop(tokio::task::spawn_blocking(move || worker.run_queued(Vec::new(), true)).await);
+            });
         }
     }
 }

@@ -28,14 +28,17 @@ use twin_core::grain::{
 };
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
+use twin_core::twin::Twin;
 use twin_storage::GroupReader;
 
 use super::activation_queue::ActivationQueue;
 use super::activator::PendingGrain;
 use super::loader::unpack;
 use super::owner::GrainOwner;
+use super::slow_turns::{TurnMeter, is_long};
 use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
+use crate::cell::grains::limits::SLOW_LANES;
 use crate::cell::twin_hash::twin_hash;
 use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX};
 
@@ -81,6 +84,8 @@ pub(crate) struct GrainTable<O: GrainOwner> {
     runtime: Handle,
     /// One queue per activator. Twins are assigned to queues by hash.
     queues: [Arc<ActivationQueue<O>>; ACTIVATORS],
+    /// Each lane's lock is held while a blocking thread runs its turns. Sites are assigned to lanes by hash.
+    pub(super) slow_lanes: Vec<Arc<tokio::sync::Mutex<()>>>,
     supervisor: ActorRef<()>,
     clock: Arc<dyn Clock>,
     counters: Arc<ClusterCounters>,
@@ -103,6 +108,7 @@ impl<O: GrainOwner> GrainTable<O> {
             memory,
             runtime: runtime.clone(),
             queues,
+            slow_lanes: (0..SLOW_LANES).map(|_| Arc::default()).collect(),
             supervisor,
             clock,
             counters,
@@ -134,8 +140,8 @@ impl<O: GrainOwner> GrainTable<O> {
     }
 
     /// Submits commands to their twins' grains, and activates the grains if necessary. A command runs inline if its
-    /// grain is unlocked and has no queued commands, or if its twin is packed. Otherwise it is queued for the
-    /// activator. Commands for one twin run in submission order.
+    /// grain is unlocked and has no queued commands, or if its twin is packed. Otherwise, or if the turn is
+    /// [slow](super::slow_turns), it is queued for the activator. Commands for one twin run in submission order.
     ///
     /// `is_current` returns whether `owner` still owns the table. It is called under the shard's lock, so that no grain
     /// of an old owner can enter the table after the table was cleared.
@@ -150,6 +156,14 @@ impl<O: GrainOwner> GrainTable<O> {
         let mut locked = LockedCommands::new();
         let mut pending = PendingGrains::default();
         let mut count = 0;
+        let mut meter = TurnMeter::start();
+        let run_locked = |turns: &mut TurnBatch<'_, O>, locked: &mut LockedCommands, meter: &mut TurnMeter| {
+            let count = locked.len();
+            if count > 0 {
+                turns.run_locked(locked, admission);
+                meter.charge(count);
+            }
+        };
 
         for (twin, command, reply) in commands {
             count += 1;
@@ -161,7 +175,7 @@ impl<O: GrainOwner> GrainTable<O> {
 
             if matches!(tried, TryLockOutcome::Held) && !(locked.is_empty() && turns.is_empty()) {
                 // This batch may itself hold the grain's lock. Finish the batch's pending turns, and retry.
-                turns.run_locked(&mut locked, admission);
+                run_locked(&mut turns, &mut locked, &mut meter);
                 turns.give();
                 tried = shard.lock().try_lock(&twin, &is_current);
             }
@@ -172,10 +186,14 @@ impl<O: GrainOwner> GrainTable<O> {
                 self.make_room(owner, std::slice::from_ref(&twin));
             }
 
-            if let TryLockOutcome::Taken(guard) = tried {
+            if let TryLockOutcome::Taken(guard) = tried
+                && meter.has_time()
+                && !is_long(&**owner, &command, || guard.twin().map_or(0, Twin::reported_bytes))
+            {
                 locked.push((guard, command, reply));
-                if locked.len() == LOCKED_GRAINS_MAX {
-                    turns.run_locked(&mut locked, admission);
+                // Locked commands cannot be put off any more, so collect several only after fast turns.
+                if locked.len() == LOCKED_GRAINS_MAX || !meter.is_fast {
+                    run_locked(&mut turns, &mut locked, &mut meter);
                 }
                 continue;
             }
@@ -192,7 +210,7 @@ impl<O: GrainOwner> GrainTable<O> {
             }
         }
 
-        turns.run_locked(&mut locked, admission);
+        run_locked(&mut turns, &mut locked, &mut meter);
         drop(turns);
         self.activate(owner, pending);
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
@@ -298,6 +316,16 @@ impl<O: GrainOwner> GrainTable<O> {
         let mut shard = self.shard(twin).lock();
         let active = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain));
         active.and_then(|active| active.waiting.as_mut()).map_or_default(|waiting| std::mem::take(&mut waiting.queue))
+    }
+
+    /// Returns commands from [`Self::take_waiting`] to the front of their grain's queue.
+    pub(super) fn put_back(&self, pending: &PendingGrain, mut rest: VecDeque<QueuedCommand<CommitPermit>>) {
+        let mut shard = self.shard(&pending.twin).lock();
+        let active = shard.grains.get_mut(&pending.twin).filter(|active| active.grain.is(&pending.grain));
+        if let Some(waiting) = active.and_then(|active| active.waiting.as_mut()) {
+            rest.append(&mut waiting.queue);
+            waiting.queue = rest;
+        }
     }
 
     /// Whether more commands were queued for the grain. If not, the grain is released from its activator.

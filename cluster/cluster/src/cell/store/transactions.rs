@@ -15,11 +15,44 @@ use twin_core::command::TwinCommand;
 use twin_core::grain::{ReplyHandle, TransactionResult, WAIT_FOR_GRAIN, transact};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
-use twin_core::trace::SpanKind;
+use twin_core::trace::{Span, SpanKind};
 
 use super::cell::CellStore;
 use super::leadership::CellLeadership;
+use crate::cell::grains::limits::TRANSACTION_INLINE_TWINS_MAX;
 use crate::limits::{GRAIN_POLL_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
+use crate::run_blocking;
+
+/// A transaction that has not run yet.
+struct Transaction {
+    leadership: Arc<CellLeadership>,
+    commands: Vec<(TwinId, TwinCommand)>,
+    admission: CommitPermit,
+    sender: oneshot::Sender<TransactionResult>,
+    waiting: Span,
+    request: Span,
+}
+
+impl Transaction {
+    /// Runs the turns if all grains can be locked. Otherwise returns the transaction, and the twins to be loaded.
+    fn try_run(self) -> Option<(Self, Vec<TwinId>)> {
+        let cell = &self.leadership.cell;
+        let is_current = || cell.is_current(self.leadership.lead.epoch);
+        let guards = match cell.grains.try_lock_all(self.commands.iter().map(|(twin, _)| twin), is_current) {
+            Ok(guards) => guards,
+            Err(unloaded) => return Some((self, unloaded)),
+        };
+
+        drop(self.waiting);
+        let _request = self.request.enter();
+        transact(&*self.leadership, guards, self.commands, self.leadership.now(), move |result| {
+            drop(self.admission);
+            // The caller may have been cancelled. The transaction runs regardless.
+            drop(self.sender.send(result));
+        });
+        None
+    }
+}
 
 impl CellStore {
     /// Runs commands on distinct twins atomically. `read` is a read-only command, used to load the twins that are not
@@ -33,25 +66,28 @@ impl CellStore {
         let (leadership, admission) = self.admit_writes(commands.len(), bytes)?;
         let is_current = || self.is_current(leadership.lead.epoch);
         let (sender, receiver) = oneshot::channel();
-        let waiting = self.current_span().child(WAIT_FOR_GRAIN, SpanKind::Internal);
+        let request = self.current_span();
+        let mut transaction = Transaction {
+            leadership: Arc::clone(&leadership),
+            commands,
+            admission: admission.clone(),
+            sender,
+            waiting: request.child(WAIT_FOR_GRAIN, SpanKind::Internal),
+            request,
+        };
 
         let mut tries = 0;
         let mut loads = 0;
         let mut load_refusal = None;
 
         loop {
-            let unloaded = match self.grains.try_lock_all(commands.iter().map(|(twin, _)| twin), is_current) {
-                Ok(guards) => {
-                    drop(waiting);
-                    transact(&*leadership, guards, commands, leadership.now(), move |result| {
-                        drop(admission);
-                        // The caller may have been cancelled. The transaction runs regardless.
-                        drop(sender.send(result));
-                    });
-                    break;
-                }
-                Err(unloaded) => unloaded,
+            let blocked = if transaction.commands.len() <= TRANSACTION_INLINE_TWINS_MAX {
+                transaction.try_run()
+            } else {
+                run_blocking(move || Ok(transaction.try_run())).await?
             };
+            let Some((returned, unloaded)) = blocked else { break };
+            transaction = returned;
 
             tries += 1;
             if !is_current() {
