@@ -6,7 +6,7 @@ use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName, VarBytes, v3, v5};
 
 use crate::error::Error;
 use crate::limits::IN_FLIGHT_MAX;
-use crate::wire::Frame;
+use crate::wire::{Frame, varint};
 
 /// A version of MQTT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,29 +111,38 @@ impl Version {
 
     /// Decodes a packet. Returns an error for a packet that refuses the connection or disconnects.
     pub(crate) fn decode(self, frame: &Frame) -> Result<Incoming, Error> {
+        let header = v3::Header::new_with(frame.type_and_flags, frame.body.len() as u32, 0)?;
         match self {
-            Self::V3 => decode_v3(frame),
+            _ if header.typ == v3::PacketType::Publish => self.decode_message(header, frame).map(Incoming::Message),
+            Self::V3 => decode_v3(header, &frame.body),
             Self::V5 => decode_v5(frame),
         }
     }
+
+    /// Decodes a PUBLISH, and skips its MQTT 5 properties unread. A broker forwards the publisher's properties, which
+    /// may be wrong, and would redeliver the message on every new connection.
+    fn decode_message(self, header: v3::Header, frame: &Frame) -> Result<Message, Error> {
+        let v3::Publish { topic_name, payload, retain, qos_pid, .. } =
+            v3::Publish::decode(&frame.body, &mut 0, header)?;
+        let payload = match self {
+            _ if frame.is_oversized => None,
+            Self::V3 => Some(payload),
+            Self::V5 => {
+                let start =
+                    varint(&payload).map(|(length, size)| length + size).filter(|start| *start <= payload.len());
+                Some(payload.slice(start.ok_or(mqtt_proto::Error::InvalidRemainingLength)?..))
+            }
+        };
+        Ok(Message { topic: topic_name.to_string(), payload, is_retained: retain, id: qos_pid.pid() })
+    }
 }
 
-fn decode_v3(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Incoming, Error> {
-    let header = v3::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
-    Ok(match (header.typ, &body[..]) {
+fn decode_v3(header: v3::Header, body: &[u8]) -> Result<Incoming, Error> {
+    Ok(match (header.typ, body) {
         (v3::PacketType::Connack, _) => match v3::Connack::decode(body, &mut 0)?.code {
             v3::ConnectReturnCode::Accepted => Incoming::Connected(Box::default()),
             code => return Err(Error::ConnectionRefused(format!("{code:?}"))),
         },
-        (v3::PacketType::Publish, _) => {
-            let publish = v3::Publish::decode(body, &mut 0, header)?;
-            Incoming::Message(Message {
-                topic: publish.topic_name.to_string(),
-                payload: (!is_oversized).then_some(publish.payload),
-                is_retained: publish.retain,
-                id: publish.qos_pid.pid(),
-            })
-        }
         (v3::PacketType::Puback, &[high, low]) => Incoming::Accepted(u16::from_be_bytes([high, low]).try_into()?),
         (v3::PacketType::Suback, _) => {
             let v3::Suback { pid, topics } = v3::Suback::decode(body, &mut 0, header)?;
@@ -147,7 +156,7 @@ fn decode_v3(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
 
 const PACKET_TOO_LARGE: u8 = 0x95;
 
-fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Incoming, Error> {
+fn decode_v5(Frame { type_and_flags, body, .. }: &Frame) -> Result<Incoming, Error> {
     let header = v5::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
     match header.typ {
         v5::PacketType::Connack => {
@@ -173,15 +182,6 @@ fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
             }
             let reason = properties.reason_string.as_deref().unwrap_or_default().to_owned();
             Ok(Incoming::Refused { id, code: reason_code, reason })
-        }
-        v5::PacketType::Publish => {
-            let publish = v5::Publish::decode(body, &mut 0, header)?;
-            Ok(Incoming::Message(Message {
-                topic: publish.topic_name.to_string(),
-                payload: (!is_oversized).then_some(publish.payload),
-                is_retained: publish.retain,
-                id: publish.qos_pid.pid(),
-            }))
         }
         v5::PacketType::Suback => {
             use SubscribeReasonCode::{GrantedQoS0, GrantedQoS1, GrantedQoS2};

@@ -122,6 +122,22 @@ async fn only_an_oversized_payload_is_skipped_however_the_bytes_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_properties_of_a_message_never_close_the_connection() {
+    let (mut client, mut broker) = connected(Version::V5, &[0x20, 3, 0, 0, 0], 1024).await;
+    // A payload that is wrongly marked as UTF-8, a response topic with a wildcard, and no properties.
+    for (id, properties) in (1..).zip([&[2, 1, 1][..], &[4, 8, 0, 1, b'#'], &[0]]) {
+        let body = [&[0, 1, b't', 0, id], properties, b"\xb0C"].concat();
+        broker.write_all(&[&[0x32, body.len() as u8], &body[..]].concat()).await.unwrap();
+        let messages = client.receive().await.unwrap();
+        assert_eq!(messages[0].payload.as_deref(), Some(&b"\xb0C"[..]));
+    }
+
+    // These properties are longer than their packet.
+    broker.write_all(&[0x30, 5, 0, 1, b't', 2, 1]).await.unwrap();
+    assert!(matches!(client.receive().await, Err(Error::Malformed(_))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_limits_of_an_mqtt_5_broker_are_kept() {
     // The CONNACK limits the client to one message in flight and to packets of 50 bytes.
     let (mut client, mut broker) =

@@ -57,13 +57,11 @@ impl Reader {
         self.input.advance(discarded);
         self.excess -= discarded;
 
-        // The body's length follows the first byte as a varint: up to four groups of seven bits, least significant
-        // first.
-        let Some(last) = self.input.iter().skip(1).take(4).position(|byte| byte & 0x80 == 0) else {
+        // The body's length follows the first byte.
+        let Some((length, length_bytes)) = self.input.get(1..).and_then(varint) else {
             return if self.input.len() < 5 { Ok(None) } else { Err(mqtt_proto::Error::InvalidVarByteInt.into()) };
         };
-        let header = &self.input[..last + 2];
-        let length = header[1..].iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
+        let header = &self.input[..=length_bytes];
         let kept = length.min(PACKET_BYTES_MAX);
         if self.input.len() < header.len() + kept {
             return Ok(None);
@@ -73,6 +71,12 @@ impl Reader {
         let is_oversized = header.len() + length > PACKET_BYTES_MAX;
         Ok(Some(Frame { type_and_flags: header[0], body: self.input.split_to(kept), is_oversized }))
     }
+}
+
+/// Reads a varint: up to four groups of seven bits, least significant first. Returns its value and its size in bytes.
+pub(crate) fn varint(bytes: &[u8]) -> Option<(usize, usize)> {
+    let size = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
+    Some((bytes[..size].iter().rev().fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)), size))
 }
 
 pub(crate) struct Writer {

@@ -21,6 +21,7 @@ use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
 use crate::limits::QOS0_CONFIRM_DELAY;
 use crate::login::TopicDialect;
+use crate::packet::PublishFlags;
 use crate::session::{DeviceSession, unreadable};
 use crate::{azure, plain};
 
@@ -53,14 +54,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         if let Some(removals) = removals {
             // QoS 0 suffices: a device that acknowledges the next message on this connection has also received the
             // removals.
-            are_removals_sent = self.wire.publish(QosPid::Level0, false, &topic, removals).await?;
+            are_removals_sent = self.wire.publish(QosPid::Level0, &topic, removals).await?;
         }
 
         let qos_pid = if qos == QoS::Level0 { QosPid::Level0 } else { QosPid::Level1(self.unconfirmed.add(version)) };
         self.known = version;
         let retain = is_first && self.login.dialect == TopicDialect::Plain;
+        let may_redeliver = std::mem::take(&mut self.may_redeliver) && qos != QoS::Level0;
+        let dup = may_redeliver && self.last_unacked.get(&self.login.device) == Some(version);
         let bytes = payload.len();
-        let is_sent = self.wire.publish(qos_pid, retain, &topic, payload).await?;
+        let is_sent = self.wire.publish_with(qos_pid, PublishFlags { retain, dup }, &topic, payload).await?;
 
         if self.login.dialect == TopicDialect::Azure && !(is_sent && are_removals_sent) {
             self.first_skipped_patch.get_or_insert(version);
@@ -74,6 +77,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             tracing::info!(device = %self.login.device, bytes, "desired state not sent: it exceeds the device's maximum packet size");
         } else if qos == QoS::Level0 {
             self.unacked_qos0 = Some(UnackedDesiredChange { version, sent_at: Instant::now() });
+        } else {
+            self.last_unacked.sent(&self.login.device, version);
         }
         Ok(())
     }
@@ -141,6 +146,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Records that the device has received `desired` up to `version`, unless a patch at or before `version` was
     /// skipped as too large. Does not wait for the commit: if the record is lost, the change is merely resent.
     async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
+        self.last_unacked.acknowledged(&self.login.device, version);
         if self.first_skipped_patch.is_some_and(|skipped| skipped <= version) {
             return Ok(());
         }

@@ -177,7 +177,7 @@ impl PacketDecoder {
         if self.buffer.len() < topic_end {
             return Ok(None);
         }
-        let publish = version3::publish_head(first, &self.buffer[head_len..topic_end])?;
+        let publish = version3::decode_publish(first, &self.buffer[head_len..topic_end])?.into();
         let message = PublishPacket { payload: Err(too_large(bytes, self.bytes_max)), ..publish };
         self.skipping = Some(OversizedMessage { left: bytes, message });
         self.take()

@@ -121,6 +121,14 @@ pub(crate) struct PublishPacket {
     pub(crate) payload: Result<Bytes, Refusal>,
 }
 
+/// The flags of a PUBLISH to a client.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PublishFlags {
+    pub(crate) retain: bool,
+    /// The message is a redelivery.
+    pub(crate) dup: bool,
+}
+
 /// Why a CONNECT is refused, as the CONNACK reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnackFailure {

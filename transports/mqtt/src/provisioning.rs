@@ -118,7 +118,7 @@ async fn handle<S: AsyncRead + AsyncWrite + Unpin>(
                 wire.puback(packet, None).await?;
             }
             let topic = format!("{RESPONSES}{status}/?$rid={id}{retry}");
-            wire.publish(QosPid::Level0, false, &topic, to_compact(&body).into_bytes()).await.map(drop)
+            wire.publish(QosPid::Level0, &topic, to_compact(&body).into_bytes()).await.map(drop)
         }
         ClientPacket::Subscribe { packet, filters } if filters.len() <= FILTERS_MAX => {
             let granted =

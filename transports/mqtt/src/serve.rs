@@ -37,6 +37,7 @@ use crate::site::{SiteGateway, SiteGateways};
 use crate::slots::{ClientSlots, RejectionReason};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::PreLoginSlot;
+use crate::unconfirmed::LastUnacked;
 use crate::websocket::{self, SniffedConnection};
 use crate::wire::PacketStream;
 use crate::{aws, groups, provisioning};
@@ -53,6 +54,7 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
     /// Memory budget for caching the thing states last sent to AWS clients, in bytes.
     pub(crate) last_sent_budget: Arc<Semaphore>,
     pub(crate) refused_wills: Arc<RefusedWills>,
+    pub(crate) last_unacked: Arc<LastUnacked>,
 }
 
 /// The protocols that a port serves.
@@ -223,6 +225,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         wire.takes_messages(self.messages.clone());
         let mut session = DeviceSession::new(wire, commands, login, self.options.clock.clone(), delivered, stored);
         session.refused_wills = Arc::clone(&self.refused_wills);
+        session.last_unacked = Arc::clone(&self.last_unacked);
 
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {

@@ -99,6 +99,7 @@ impl MqttServer {
             messages: Arc::new(Semaphore::new(LARGE_PACKETS_BYTES_MAX)),
             last_sent_budget: Arc::new(Semaphore::new(LAST_SENT_BYTES_MAX)),
             refused_wills: Arc::default(),
+            last_unacked: Arc::default(),
             options,
         });
 

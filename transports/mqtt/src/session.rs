@@ -27,7 +27,7 @@ use crate::listening::{StoredSubscriptions, Subscriptions};
 use crate::login::{DeviceLogin, TopicDialect};
 use crate::packet::{ClientPacket, RetainPolicy, SessionState, SubscriptionRequest};
 use crate::publish::publish_span;
-use crate::unconfirmed::UnackedPublishes;
+use crate::unconfirmed::{LastUnacked, UnackedPublishes};
 use crate::wire::PacketStream;
 use crate::{azure, plain};
 
@@ -56,6 +56,9 @@ pub(crate) struct DeviceSession<S, B> {
     /// do not count as delivered, because they do not contain the skipped change.
     pub(crate) first_skipped_patch: Option<Version>,
     pub(crate) unconfirmed: UnackedPublishes,
+    pub(crate) last_unacked: Arc<LastUnacked>,
+    /// Whether the next change may be a redelivery, which only the first change of a resumed session can be.
+    pub(crate) may_redeliver: bool,
     pub(crate) unacked_qos0: Option<UnackedDesiredChange>,
     /// Set while handling a SUBSCRIBE in which the client asks not to receive the current `desired`.
     skips_current: bool,
@@ -100,6 +103,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             known,
             first_skipped_patch: None,
             unconfirmed: UnackedPublishes::default(),
+            last_unacked: Arc::default(),
+            may_redeliver: session.is_some(),
             unacked_qos0: None,
             skips_current: false,
             has_stored_will: false,
@@ -310,7 +315,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Publishes a response or a method call. Uses QoS 0, because these messages are meaningful only on this
     /// connection.
     pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
-        if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
+        if !self.wire.publish(QosPid::Level0, topic, payload).await? {
             tracing::info!(device = %self.login.device, topic, "dropping message that exceeds the device's maximum packet size");
         }
         Ok(())

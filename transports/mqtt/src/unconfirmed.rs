@@ -3,12 +3,14 @@
 //! A device may acknowledge a change late, for example after its callback returns, or never. Newer changes are sent
 //! meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 
 use mqtt_proto::Pid;
+use parking_lot::Mutex;
+use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 
-use crate::limits::UNCONFIRMED_MAX;
+use crate::limits::{REDELIVERY_DEVICES_MAX, UNCONFIRMED_MAX};
 use crate::login::TopicDialect;
 
 #[derive(Debug)]
@@ -23,7 +25,6 @@ struct UnackedPublish {
 #[derive(Debug, Default)]
 pub(crate) struct UnackedPublishes {
     sent: VecDeque<UnackedPublish>,
-    last: Pid,
 }
 
 impl UnackedPublishes {
@@ -32,14 +33,15 @@ impl UnackedPublishes {
         self.sent.len() < receive_max.min(UNCONFIRMED_MAX).into()
     }
 
-    /// Records a change as unacknowledged, and returns an unused packet id for its PUBLISH.
+    /// Records a change as unacknowledged, and returns an unused packet id for its PUBLISH. The id follows from the
+    /// version, so that a redelivery on a later connection has its original id.
     pub(crate) fn add(&mut self, version: Version) -> Pid {
-        self.last += 1;
-        while self.sent.iter().any(|sent| sent.packet == self.last) {
-            self.last += 1;
+        let mut packet = Pid::default() + version.get() as u16;
+        while self.sent.iter().any(|sent| sent.packet == packet) {
+            packet += 1;
         }
-        self.sent.push_back(UnackedPublish { packet: self.last, version });
-        self.last
+        self.sent.push_back(UnackedPublish { packet, version });
+        packet
     }
 
     /// Removes the last added change, because it was not sent.
@@ -64,6 +66,34 @@ impl UnackedPublishes {
                 self.sent.drain(..at);
                 Some(version)
             }
+        }
+    }
+}
+
+/// For each device, the last version of `desired` that this node has sent with QoS 1, while it is unacknowledged.
+///
+/// Only used to set the DUP flag. Losing an entry merely omits the flag, whereas a flag on a first delivery could make a
+/// device discard the change.
+#[derive(Debug, Default)]
+pub(crate) struct LastUnacked(Mutex<HashMap<TwinId, Version>>);
+
+impl LastUnacked {
+    pub(crate) fn get(&self, device: &TwinId) -> Option<Version> {
+        self.0.lock().get(device).copied()
+    }
+
+    pub(crate) fn sent(&self, device: &TwinId, version: Version) {
+        let mut versions = self.0.lock();
+        if versions.len() >= REDELIVERY_DEVICES_MAX {
+            versions.clear();
+        }
+        versions.insert(device.clone(), version);
+    }
+
+    pub(crate) fn acknowledged(&self, device: &TwinId, version: Version) {
+        let mut versions = self.0.lock();
+        if versions.get(device) == Some(&version) {
+            versions.remove(device);
         }
     }
 }

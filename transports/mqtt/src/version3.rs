@@ -8,8 +8,8 @@ use mqtt_proto::{Error, Pid, QoS, QosPid, TopicName, VarBytes};
 
 use crate::frame::FrameError;
 use crate::packet::{
-    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttWill, PublishPacket, RetainPolicy,
-    SubscriptionRequest,
+    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttWill, PublishFlags, PublishPacket,
+    RetainPolicy, SubscriptionRequest,
 };
 
 /// The SUBACK return code for a refused filter.
@@ -21,10 +21,10 @@ impl From<Publish3> for PublishPacket {
     }
 }
 
-/// Decodes a PUBLISH from its first bytes, which must include the topic and packet id.
-pub(crate) fn publish_head(first: u8, body: &[u8]) -> Result<PublishPacket, FrameError> {
+/// Decodes a PUBLISH, or its first bytes, which must include the topic and packet id.
+pub(crate) fn decode_publish(first: u8, body: &[u8]) -> Result<Publish3, Error> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
-    Ok(Publish3::decode(body, &mut 0, header)?.into())
+    Publish3::decode(body, &mut 0, header)
 }
 
 /// Decodes a CONNECT and the connection's parameters.
@@ -93,8 +93,14 @@ pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     Written::from(Connack::new(false, code)).encode()
 }
 
-pub(crate) fn publish(qos_pid: QosPid, retain: bool, topic: TopicName, payload: Vec<u8>) -> Result<VarBytes, Error> {
-    Written::from(Publish3 { retain, ..Publish3::new(qos_pid, topic, payload.into()) }).encode()
+pub(crate) fn publish(
+    qos_pid: QosPid,
+    flags: PublishFlags,
+    topic: TopicName,
+    payload: Vec<u8>,
+) -> Result<VarBytes, Error> {
+    Written::from(Publish3 { retain: flags.retain, dup: flags.dup, ..Publish3::new(qos_pid, topic, payload.into()) })
+        .encode()
 }
 
 pub(crate) fn puback(packet: Pid) -> Result<VarBytes, Error> {

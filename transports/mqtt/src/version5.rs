@@ -1,14 +1,16 @@
 //! Encodes and decodes the packets of MQTT 5.
 //!
-//! Topic aliases are not offered, so using one is a protocol violation.
+//! Topic aliases are not offered, so using one is a protocol violation. The Payload Format Indicator is ignored.
+//! `mqtt-proto` fails on a payload that is wrongly marked as UTF-8, and a device would retry that packet for ever.
 
 use std::sync::Arc;
 
+use mqtt_proto::v3::Publish as Publish3;
 use mqtt_proto::v5::{
-    Connack, ConnackProperties, Connect as Connect5, ConnectReasonCode, Disconnect, DisconnectProperties,
-    DisconnectReasonCode, ErrorV5, Header, Packet as Written, PacketType, Puback, PubackProperties, PubackReasonCode,
-    Publish as Publish5, RetainHandling, Suback, Subscribe, SubscribeReasonCode, Unsuback, Unsubscribe,
-    UnsubscribeReasonCode,
+    Connack, ConnackProperties, Connect as Connect5, ConnectProperties, ConnectReasonCode, Disconnect,
+    DisconnectProperties, DisconnectReasonCode, ErrorV5, Header, Packet as Written, PacketType, Puback,
+    PubackProperties, PubackReasonCode, Publish as Publish5, PublishProperties, RetainHandling, Suback, Subscribe,
+    SubscribeReasonCode, Unsuback, Unsubscribe, UnsubscribeReasonCode, WillProperties,
 };
 use mqtt_proto::{Error, Pid, QoS, QosPid, TopicName, VarBytes};
 use twin_core::refusal::Refusal;
@@ -17,15 +19,18 @@ use crate::ended::{DisconnectReason, REPLACED, STOPPING};
 use crate::frame::FrameError;
 use crate::limits::{KEEP_ALIVE_MAX, REASON_CHARS_MAX};
 use crate::packet::{
-    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttVersion, MqttWill, PublishPacket,
-    RetainPolicy, SessionState, SubscriptionRequest,
+    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttVersion, MqttWill, PublishFlags,
+    PublishPacket, RetainPolicy, SessionState, SubscriptionRequest,
 };
-use crate::version3::check_no_trailing_bytes;
+use crate::version3::{check_no_trailing_bytes, decode_publish};
 
 /// Decodes a CONNECT and the connection's parameters.
 pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
-    let connect = Connect5::decode(body, at, Header::new_with(first, body.len() as u32, 0)?)?;
+    let connect = match Connect5::decode(body, at, Header::new_with(first, body.len() as u32, 0)?) {
+        Err(ErrorV5::InvalidPayloadFormat) => return connect(first, &without_will_properties(body)?),
+        connect => connect?,
+    };
     check_no_trailing_bytes(body, *at)?;
     let asked = connect.properties;
     if asked.receive_max == Some(0) || asked.max_packet_size == Some(0) {
@@ -57,6 +62,19 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
     Ok((connect, parameters))
 }
 
+/// Removes the will's properties, none of which the node uses, from a CONNECT that is well-formed up to the will's end.
+fn without_will_properties(body: &[u8]) -> Result<Vec<u8>, ErrorV5> {
+    // The protocol's name and level, the flags and the keep-alive interval take ten bytes.
+    let mut at = 10;
+    ConnectProperties::decode(body, &mut at, PacketType::Connect)?;
+    let client_id_bytes = u16::from_be_bytes([body[at], body[at + 1]]);
+    at += 2 + usize::from(client_id_bytes);
+
+    let head = &body[..at];
+    WillProperties::decode(body, &mut at)?;
+    Ok([head, &[0], &body[at..]].concat())
+}
+
 /// Decodes any packet but a CONNECT. A DISCONNECT may change the session expiry interval in `parameters`.
 pub(crate) fn decode(
     first: u8,
@@ -67,12 +85,13 @@ pub(crate) fn decode(
     let at = &mut 0;
     let packet = match header.typ {
         PacketType::Publish => {
-            let publish = Publish5::decode(body, at, header)?;
-            if publish.properties.topic_alias.is_some() {
+            // The packet has the layout of MQTT 3, with the properties in front of the payload.
+            let Publish3 { qos_pid, topic_name, payload, .. } = decode_publish(first, body)?;
+            if PublishProperties::decode(&payload, at, header.typ)?.topic_alias.is_some() {
                 return Err(FrameError::TopicAlias);
             }
-            let Publish5 { qos_pid, topic_name, payload, .. } = publish;
-            ClientPacket::Publish(PublishPacket { qos_pid, topic: topic_name, payload: Ok(payload) })
+            let payload = Ok(payload.slice(*at..));
+            return Ok(ClientPacket::Publish(PublishPacket { qos_pid, topic: topic_name, payload }));
         }
         PacketType::Subscribe => {
             let Subscribe { pid, properties, topics } = Subscribe::decode(body, at, header)?;
@@ -155,8 +174,14 @@ pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     Written::from(Connack::new(false, code)).encode()
 }
 
-pub(crate) fn publish(qos_pid: QosPid, retain: bool, topic: TopicName, payload: Vec<u8>) -> Result<VarBytes, Error> {
-    Written::from(Publish5 { retain, ..Publish5::new(qos_pid, topic, payload.into()) }).encode()
+pub(crate) fn publish(
+    qos_pid: QosPid,
+    flags: PublishFlags,
+    topic: TopicName,
+    payload: Vec<u8>,
+) -> Result<VarBytes, Error> {
+    Written::from(Publish5 { retain: flags.retain, dup: flags.dup, ..Publish5::new(qos_pid, topic, payload.into()) })
+        .encode()
 }
 
 /// Encodes a PUBACK, with an error code if the message was refused.

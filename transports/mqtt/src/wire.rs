@@ -15,7 +15,7 @@ use crate::frame::{FrameError, PacketDecoder};
 use crate::limits::{
     ANSWER_TIMEOUT, MESSAGE_PACKET_BYTES_MAX, PACKET_BYTES_MAX, PACKET_BYTES_MAX_UNAUTHENTICATED, UNREAD_BYTES_MAX,
 };
-use crate::packet::{ClientPacket, ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
+use crate::packet::{ClientPacket, ConnackFailure, ConnectionParameters, MqttVersion, PublishFlags, SessionState};
 use crate::{version3, version5};
 
 /// A connection that reads and writes packets. Reading is cancel-safe: nothing is lost if a wait for a packet is
@@ -137,16 +137,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     }
 
     /// Sends a PUBLISH. Returns `false`, and sends nothing, if it exceeds the client's maximum packet size.
-    pub(crate) async fn publish(
+    pub(crate) async fn publish(&mut self, id: QosPid, topic: &str, body: Vec<u8>) -> Result<bool, DisconnectReason> {
+        self.publish_with(id, PublishFlags::default(), topic, body).await
+    }
+
+    /// Like [`Self::publish`], with flags.
+    pub(crate) async fn publish_with(
         &mut self,
         qos_pid: QosPid,
-        retain: bool,
+        flags: PublishFlags,
         topic: &str,
         payload: Vec<u8>,
     ) -> Result<bool, DisconnectReason> {
         let topic = TopicName::try_from(topic).map_err(FrameError::from)?;
         let write = if self.is_version5() { version5::publish } else { version3::publish };
-        let publish = write(qos_pid, retain, topic, payload).map_err(FrameError::from)?;
+        let publish = write(qos_pid, flags, topic, payload).map_err(FrameError::from)?;
         if publish.as_ref().len() > self.parameters().packet_bytes_max {
             return Ok(false);
         }

@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             },
         };
 
-        if !self.wire.publish(qos_pid, false, topic, body).await? {
+        if !self.wire.publish(qos_pid, topic, body).await? {
             return Ok(Some(answered(413, "the message exceeds the device's maximum packet size")));
         }
 

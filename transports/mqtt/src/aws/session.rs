@@ -300,7 +300,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         body: &Value,
     ) -> Result<(), DisconnectReason> {
         let payload = to_compact(body).into_bytes();
-        if !self.wire.publish(QosPid::Level0, false, &topic::of(thing, subtopic), payload).await? {
+        if !self.wire.publish(QosPid::Level0, &topic::of(thing, subtopic), payload).await? {
             tracing::info!(client = %self.client.key.id, %thing, subtopic, "dropping message that exceeds the AWS client's maximum packet size");
         }
         Ok(())

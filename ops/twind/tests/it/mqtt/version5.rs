@@ -187,3 +187,70 @@ fn disconnect_with_will_message_publishes_the_will() {
     client.send5(Disconnect::new(DisconnectReasonCode::DisconnectWithWillMessage));
     wait_for("the will is published", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
+
+#[test]
+fn latin_1_in_a_message_or_will_marked_as_utf_8_does_not_block_the_device() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let topic = |name: &str| TopicName::try_from(&*format!("twins/lamp-7/{name}")).unwrap();
+    let latin_1 = &b"{\"unit\":\"\xb0C\"}"[..];
+    let mut will = LastWill::new(QoS::Level1, topic("events/gone"), latin_1.into());
+    will.properties.payload_is_utf8 = Some(true);
+    will.properties.content_type = Some("application/json".into());
+    let (mut client, connack) = sign_in(&node, Connect { last_will: Some(will), ..connect(&node.register("lamp-7")) });
+    assert_eq!(connack.reason_code, ConnectReasonCode::Success);
+
+    let mut send = |name: &str, payload: &'static [u8]| {
+        let mut publish = Publish::new(QosPid::Level1(Pid::default()), topic(name), payload.into());
+        publish.properties.payload_is_utf8 = Some(true);
+        client.send5(publish);
+        let Some(Packet5::Puback(puback)) = client.read5() else { panic!("no PUBACK") };
+        puback.reason_code
+    };
+    assert_eq!(send("events/telemetry", latin_1), PubackReasonCode::Success);
+    assert_eq!(send("reported", latin_1), PubackReasonCode::PayloadFormatInvalid);
+    assert_eq!(send("reported", "{\"unit\":\"°C\"}".as_bytes()), PubackReasonCode::Success);
+    assert_eq!(node.reported("lamp-7")["unit"], "°C");
+}
+
+#[test]
+fn only_a_redelivery_has_the_dup_flag_and_it_keeps_its_packet_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    for (device, user, filter) in [
+        ("lamp-7", "lamp-7", "twins/lamp-7/desired"),
+        ("lamp-8", "hub/lamp-8/?api-version=2021-04-12", "$iothub/twin/PATCH/properties/desired/#"),
+    ] {
+        let password = token(&node.register(device), &format!("hub%2Fdevices%2F{device}"), 4_000_000_000);
+        let open = |clean_start| {
+            let mut connect = Connect { clean_start, ..Connect::new(device.into(), KEEP_ALIVE_S) };
+            (connect.username, connect.password) = (Some(user.into()), Some(password.clone().into()));
+            connect.properties.session_expiry_interval = Some(60);
+            sign_in(&node, connect).0
+        };
+        let unacknowledged = |client: &mut Client| {
+            let Some(Packet5::Publish(publish)) = client.read5() else { panic!("no PUBLISH") };
+            (publish.dup, publish.qos_pid)
+        };
+
+        node.desire(device, json!({ "price": 1 }));
+        let mut client = open(false);
+        subscribe(&mut client, filter, RetainHandling::SendAtSubscribe);
+        receive_publish(&mut client);
+        node.desire(device, json!({ "price": 2 }));
+        let (is_duplicate, packet) = unacknowledged(&mut client);
+        assert!(!is_duplicate);
+
+        let mut client = open(false);
+        assert_eq!(unacknowledged(&mut client), (true, packet), "{device}");
+
+        let mut client = open(true);
+        subscribe(&mut client, filter, RetainHandling::SendAtSubscribe);
+        assert!(!unacknowledged(&mut client).0, "{device}: a new session has no redeliveries");
+        client.send5(Disconnect::new(DisconnectReasonCode::NormalDisconnect));
+        assert_eq!(client.read(), None);
+
+        node.desire(device, json!({ "price": 3 }));
+        assert!(!unacknowledged(&mut open(false)).0, "{device}: the change was never sent");
+    }
+}
