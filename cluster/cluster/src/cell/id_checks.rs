@@ -30,6 +30,7 @@ use twin_core::refusal::Refusal;
 
 use super::claims::{FreedIdFloors, is_being_granted};
 use super::handle::CellHandle;
+use crate::FIRST_CELL;
 use crate::limits::RETRY_CELL_MS;
 use crate::node::{NodeHandle, member_request};
 use crate::registry::directory::CellDirectory;
@@ -94,6 +95,30 @@ async fn ask(
         local.node().ask_leader(cell, member_request::CheckIds { cell, check, ids: wanted }).await?
     };
     if results.len() == count { Ok(results) } else { Err(owner_changed()) }
+}
+
+/// Whether a twin with this id exists, or the id is reserved for any site, in any cell. `site` is a site of `local`.
+pub(super) async fn is_in_use(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
+    if local.directory.home(twin)?.is_some() || local.directory.credential_row(twin, None)?.is_some() {
+        return Ok(true);
+    }
+    if local.id != FIRST_CELL {
+        local.registry().catch_up().await;
+    }
+    let holder = local.registry().cell_of_twin(twin)?;
+    if holder == local.id {
+        return Ok(false);
+    }
+
+    // A site that has left the first cell may still have reservations there. A reservation blocks all sites but its
+    // own, so checking two sites finds any reservation. The default site never moves.
+    let wanted = [site.clone(), SiteId::default_site()].map(|site| (twin.clone(), site));
+    for result in ask(local, holder, IdCheck::Reserved, wanted.into()).await? {
+        if matches!(result, Err(Refusal::OtherSite { .. })) || result? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns a refusal if a device list or a template assigns the twin's id to a site other than `site`. Always passes if

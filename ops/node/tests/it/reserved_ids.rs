@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options, TwinLink};
 
@@ -169,6 +169,60 @@ async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     // `berlin` must be gone.
     place("store", "berlin");
     assert_creates(&store, "fridge", "store");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_deleted_devices_key_stays_only_on_request_or_if_its_twin_is_recreated() {
+    let (world, admin, ..) = two_stores().await;
+    let register = |body| admin.post("sites/lyon/mqtt-devices", body).expect(200).json();
+    let first = register(json!({"id": "lamp"}));
+    assert_eq!(first.get("keyReplaced"), None);
+
+    delete(&admin, "lamp");
+    admin.put("twins/lamp", json!({"site": "lyon"})).expect(201);
+    assert_eq!(register(json!({"id": "lamp"})), first);
+    delete(&admin, "lamp");
+    assert_eq!(register(json!({"id": "lamp", "derivedKey": true})), first);
+
+    delete(&admin, "lamp");
+    let second = register(json!({"id": "lamp"}));
+    assert!(second["key"] != first["key"] && second["keyReplaced"] == true, "{second}");
+    let retried = register(json!({"id": "lamp"}));
+    assert_eq!((&retried["key"], retried.get("keyReplaced")), (&second["key"], None));
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_deleted_devices_id_gets_a_new_key_in_any_cell() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let admin = &clients[0];
+    answered(|| admin.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    leader(admin, "berlin");
+    let place = |site: &str, cell: &str| {
+        let body = json!({"place": {"cell": cell}});
+        until(|| put(admin, &format!("sites/{site}"), &body)["place"].take(), |place| place["cell"] == cell);
+    };
+    let key = |site: &str, body: &Value| {
+        answered(|| admin.post(&format!("sites/{site}/mqtt-devices"), body.clone()), &[200])["key"].take()
+    };
+    let has_derived_key =
+        |site: &str, id: &str| key(site, &json!({"id": id})) == key(site, &json!({"id": id, "derivedKey": true}));
+
+    place("store", "berlin");
+    place("lyon", "first");
+    for (site, id) in [("default", "a"), ("lyon", "b"), ("lyon", "c"), ("store", "d"), ("store", "e")] {
+        assert!(has_derived_key(site, id), "{id} is new");
+        delete(admin, id);
+    }
+    // The reservations of `b` and `c` stay in the first cell.
+    place("lyon", "berlin");
+    for (site, id) in [("store", "a"), ("store", "b"), ("lyon", "c"), ("default", "d"), ("lyon", "e")] {
+        assert!(!has_derived_key(site, id), "{id}");
+    }
     for node in nodes {
         node.shutdown().await;
     }

@@ -9,7 +9,7 @@ use serde_json::json;
 use twin_core::command::{DeviceNote, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::document::TwinDocument;
-use twin_core::ids::{GatewayName, TwinId};
+use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::limits::NOTE_BYTES_MAX;
 use twin_core::numbers::AttachmentNo;
 use twin_core::path::Path;
@@ -117,11 +117,8 @@ pub(super) async fn put(
     let AzureAccessPolicy { site, .. } = policy(&request)?;
     let credentials = wanted.first_credentials(&rest, &device)?;
     let gateway = gateway_name()?;
-    let added = rest
-        .cluster
-        .mqtt_devices()?
-        .add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), credentials.clone())
-        .await?;
+    let new = with_generated_key(&rest, &site, &device, credentials.clone()).await?;
+    let added = rest.cluster.mqtt_devices()?.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
 
     let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
     let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
@@ -134,12 +131,25 @@ pub(super) async fn put(
             let detail = format!("device {device} is already registered; send If-Match to update it");
             return Err(HttpProblem::new(StatusCode::CONFLICT, "device-exists", detail));
         }
+        if present != credentials {
+            rest.cluster.mqtt_devices()?.set_device_credentials(&device, credentials).await?;
+        }
     }
 
-    if present != credentials {
-        rest.cluster.mqtt_devices()?.set_device_credentials(&device, credentials).await?;
-    }
     wanted.registered(&rest, document).await
+}
+
+/// Completes the credentials of a new device that brings neither keys nor a certificate.
+pub(super) async fn with_generated_key(
+    rest: &RestState,
+    site: &SiteId,
+    device: &TwinId,
+    mut credentials: DeviceCredentials,
+) -> Result<DeviceCredentials, HttpProblem> {
+    if credentials.proof == AuthenticationMethod::DerivedKey {
+        credentials.proof = rest.cluster.mqtt_devices()?.first_proof(site, device).await?;
+    }
+    Ok(credentials)
 }
 
 /// Changes the credentials and status of a registered device, and returns its twin.

@@ -89,6 +89,7 @@ pub(crate) struct DeviceArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) x509: Option<PathBuf>,
     /// Authenticate the device with the key that the cluster derives for it, replacing its certificate or its own keys.
+    /// Without this flag, the id of a deleted device gets a new random key.
     #[arg(long, conflicts_with = "x509")]
     pub(crate) derived_key: bool,
     /// `disabled` disconnects the device and blocks it from connecting; `enabled` unblocks it [default: unchanged]

@@ -37,11 +37,17 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let host = host_of(client, host)?;
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
             let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
-            let MqttDevice { key, status, .. } = answer.read()?;
+            let MqttDevice { key, key_replaced, status, .. } = answer.read()?;
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
             if status.as_deref() == Some("disabled") && !output.json {
                 eprintln!("device {id} is disabled; enable it with `--status enabled`");
+            }
+            if key_replaced {
+                eprintln!(
+                    "a deleted device had the id {id}, so this device has a new random key; to use the id's derived key \
+                     instead, repeat the command with `--derived-key`"
+                );
             }
 
             if let Some((file, path)) = file.zip(out) {
@@ -51,13 +57,17 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
                         "can't write {path}: {error}; run the command again to get the same connection string"
                     ))
                 })?;
-                let line = json!({ "id": id, "site": site, "host": host, "status": status, "file": path.to_string() });
+                let line = json!({
+                    "id": id, "site": site, "host": host, "keyReplaced": key_replaced, "status": status,
+                    "file": path.to_string()
+                });
                 let text = format!("device {id}: connection string written to {path}");
                 return output::line(&if output.json { line.to_string() } else { text });
             }
 
             let line = json!({
-                "id": id, "site": site, "host": host, "key": key, "status": status, "connectionString": connection
+                "id": id, "site": site, "host": host, "key": key, "keyReplaced": key_replaced, "status": status,
+                "connectionString": connection
             });
             output::line(&if output.json { line.to_string() } else { connection })
         }

@@ -121,6 +121,17 @@ fn a_device_of_azures_sdk_gets_its_connection_string() {
 }
 
 #[test]
+fn device_put_says_that_a_deleted_devices_key_was_replaced() {
+    let made = || json("200 OK", r#"{"id":"lamp-7","site":"default","key":"a2V5","keyReplaced":true}"#);
+    let server = Server::start([made(), made()]);
+    let operator = Operator::new();
+    let ran = operator.run(&server.url(), &["device", "put", "lamp-7"]);
+    assert!(ran.stderr.contains("new random key") && ran.stdout.lines().count() == 1, "{ran:?}");
+    let ran = operator.run(&server.url(), &["--json", "device", "put", "lamp-7"]);
+    assert!(ran.stdout.contains(r#""keyReplaced":true"#), "{ran:?}");
+}
+
+#[test]
 fn device_certificate_is_sent_as_pem_and_private_key_is_never_sent() {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::new(vec!["lamp-7".into()]).unwrap().self_signed(&key).unwrap();

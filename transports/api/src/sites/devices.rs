@@ -72,6 +72,9 @@ pub struct MqttDevice {
     /// Absent if the device authenticates with a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// True if a deleted device had this id, so that this request created a random key in place of that device's key.
+    #[serde(rename = "keyReplaced", default, skip_serializing_if = "std::ops::Not::not")]
+    pub key_replaced: bool,
     /// SHA-256 of the public key in the device's certificate, in hexadecimal. Absent if no certificate is registered.
     #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
     pub certificate_sha256: Option<String>,

@@ -6,13 +6,14 @@
 
 use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
-use twin_core::credentials::DeviceCredentials;
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
 use crate::cell::gateways::CredentialKind;
+use crate::cell::id_checks::is_in_use;
 use crate::node::member_request;
 use crate::registry::directory::GateEntryGuard;
 use crate::registry::directory::aws_certificates::ThingAccess;
@@ -143,6 +144,17 @@ impl MqttDevices {
             return Ok(revoked || forgotten);
         }
         Ok(revoked)
+    }
+
+    /// The authentication of a new device whose registration names none: the derived key, or a random key if an earlier
+    /// device had the id and may still hold the derived key. A twin that exists counts as an earlier device too, since
+    /// it may be deleted before the registration runs.
+    #[boxed_future]
+    pub async fn first_proof(&self, site: &SiteId, device: &TwinId) -> Result<AuthenticationMethod, Refusal> {
+        if !is_in_use(&self.cell, device, site).await? {
+            return Ok(AuthenticationMethod::DerivedKey);
+        }
+        Ok(AuthenticationMethod::Keys(vec![self.cell.registry().random_key()?.into()]))
     }
 
     /// Registers a device in a site, and returns the master key. A device that is already registered stays unchanged,

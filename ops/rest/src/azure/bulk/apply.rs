@@ -9,7 +9,7 @@ use twin_mqtt::PRODUCT_KEY;
 
 use super::item::{BulkItem, BulkOperation, TwinSections};
 use crate::RestState;
-use crate::azure::devices::{deregister, gateway_name, policy, update_credentials};
+use crate::azure::devices::{deregister, gateway_name, policy, update_credentials, with_generated_key};
 use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
 use crate::routes::twins::history::author;
@@ -22,7 +22,8 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
     match operation {
         BulkOperation::Create(fields, TwinSections { tags, desired }) => {
             let site = policy(request)?.site;
-            let credentials = Some(Box::new(fields.first_credentials(rest, &device)?));
+            let credentials = fields.first_credentials(rest, &device)?;
+            let credentials = Some(Box::new(with_generated_key(rest, &site, &device, credentials).await?));
             rest.cluster.mqtt_devices()?.serve_mqtt_devices(&site, &gateway_name()?, PRODUCT_KEY).await?;
 
             let create = TwinCommand::PutBriefly {

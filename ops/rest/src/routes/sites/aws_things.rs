@@ -5,7 +5,6 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::sites as api;
 use twin_cluster::{CredentialKind, ThingAccess};
-use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayName, TwinId};
 use twin_core::value::Value;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
@@ -110,10 +109,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
 async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), HttpProblem> {
     let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
-    rest.cluster
-        .mqtt_devices()?
-        .add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), DeviceCredentials::default())
-        .await?;
+    let proof = rest.cluster.mqtt_devices()?.first_proof(site, thing).await?;
+    rest.cluster.mqtt_devices()?.add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), proof.into()).await?;
     Ok(())
 }
 

@@ -31,8 +31,8 @@ routes! {
             tag = "sites", operation_id = "addMqttDevice",
             summary = "Registers an MQTT device and returns its key; safe to retry",
             description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
-                           earlier certificate. The derived key is always the same, even if the device is deleted and registered again. An \
-                           expired certificate is refused with 422 (rule `certificate-expired`).",
+                           earlier certificate. A deleted device's id gets a new random key, unless the request has `derivedKey` or a \
+                           certificate. An expired certificate is refused with 422 (rule `certificate-expired`).",
             request_body(content = PostBody, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = api::MqttDevice),
@@ -57,7 +57,8 @@ pub(crate) struct PostBody {
     #[schema(max_length = 65536)]
     certificate: Option<String>,
     /// If true, the device authenticates with the key that the cluster derives for it, instead of its previous
-    /// certificate or keys.
+    /// certificate or keys. The derived key of an id is always the same, so a deleted device with this id can sign in
+    /// again.
     #[serde(rename = "derivedKey")]
     derived_key: Option<bool>,
     /// `disabled` disconnects the device and refuses all of its connections until it is `enabled` again. If absent, the
@@ -95,9 +96,12 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         proof: proof.clone().unwrap_or(present.proof),
         is_disabled: is_disabled.unwrap_or(present.is_disabled),
     };
-    // The device may already have credentials, possibly left over from an earlier twin with this id. Keep the settings
-    // that the request omits.
-    let new = in_place_of(rest.cluster.mqtt_devices()?.device_credentials(&device)?);
+    // A new device inherits the status of an earlier twin with this id, but not that twin's key or certificate.
+    let mut new = in_place_of(rest.cluster.mqtt_devices()?.device_credentials(&device)?);
+    if proof.is_none() {
+        new.proof = rest.cluster.mqtt_devices()?.first_proof(&site, &device).await?;
+    }
+    let has_random_key = matches!(new.proof, AuthenticationMethod::Keys(_));
     let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
     let added = rest.cluster.mqtt_devices()?.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
 
@@ -115,6 +119,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         key: MasterKey::new(&added.master_key).keys_of(&device, &asked.proof).first().map(DeviceKey::to_base64),
         id: device.to_string(),
         site: site.to_string(),
+        key_replaced: added.is_new && has_random_key,
         certificate_sha256,
         status: Some(authentication::status(asked.is_disabled).to_owned()),
     };

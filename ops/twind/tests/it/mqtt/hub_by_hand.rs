@@ -6,6 +6,7 @@ use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::azure_by_hand::token;
+use super::certificate::Certificate;
 use super::client::Client;
 use super::hub::{node, policy, send};
 
@@ -284,4 +285,31 @@ fn a_bulk_request_creates_updates_and_deletes_devices_and_names_those_that_faile
     let key = policy(&node, "steers", json!({ "scope": "steer" }));
     let steers = Office { node: &node, token: format!("{}&skn=steers", token(&key, &node.host, ENDS)) };
     assert_eq!(steers.ask("POST /devices", "", &json!([delete("b", "*")]).to_string()).0, 401);
+}
+
+#[test]
+fn no_way_of_registering_a_deleted_device_again_readmits_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(&dir.path().join("data"));
+    let office = Office::new(&node);
+    let certificate = Certificate::new(dir.path(), "thing");
+    let bulk = |id: &str| office.ask("POST /devices", "", &json!([{ "id": id, "importMode": "create" }]).to_string());
+    let ways: [(&str, &dyn Fn(&str)); 4] = [
+        ("plain", &|id| drop(node.register(id))),
+        ("azure", &|id| drop(office.register_device(id, json!({})))),
+        ("bulk", &|id| assert_eq!(bulk(id).0, 200)),
+        ("aws", &|id| drop(node.grant_thing_access(id, &certificate, false))),
+    ];
+
+    for (id, register) in ways {
+        register(id);
+        let mut keys = vec![node.register(id)];
+        for _ in 0..2 {
+            assert_eq!(node.twind.request("DELETE", &format!("twins/{id}"), None).0, 204);
+            register(id);
+            keys.push(node.register(id));
+        }
+        let codes: Vec<u8> = keys.iter().map(|key| Client::connect(&node).sign_in(id, key, true)[1]).collect();
+        assert_eq!(codes, [5, 5, 0], "{id}");
+    }
 }
