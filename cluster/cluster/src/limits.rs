@@ -18,6 +18,9 @@ pub const ZONE_BYTES_MAX: usize = 128;
 /// Minimum reduction in round-trip time, as a duration and as a percentage, that justifies the risk of placing a second
 /// voter in the leader's zone. Both thresholds must be met.
 pub const NEAR_VOTER_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
+/// Number of samples, one per [`CONDITION_INTERVAL`], whose minimum counts as the round-trip time to a node. A busy
+/// machine rarely delays every packet for a whole minute.
+pub const DISTANCE_SAMPLES: usize = 60;
 /// Interval between the controller's rounds. Each round polls every cell's leader and takes at most one balancing step.
 pub const CONTROLLER_INTERVAL: Duration = Duration::from_secs(1);
 /// Grace period after a node restarts or a cell gets a new leader, during which the controller leaves that node or cell

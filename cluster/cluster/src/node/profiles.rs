@@ -11,13 +11,12 @@ use twin_consensus::peers::PeerLinks;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::consensus::{NodeId, ReplicaId};
+use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use super::peer_requests::member_request;
 use super::voter_rule::Distances;
 use crate::limits::{CELL_HEALTH_TIMEOUT, NODE_OFFLINE_AFTER};
-use crate::registry::directory::NodeRow;
 use crate::run_blocking;
 
 /// The capability to serve MQTT devices. Only sites with MQTT devices need it; every other capability is needed by all
@@ -53,21 +52,9 @@ impl NodeProfile {
     }
 }
 
-/// This node's lowest round-trip time to each zone, measured to the other nodes in that zone.
-pub(crate) fn own_distances(peers: Option<&PeerLinks>, nodes: &[(NodeId, NodeRow)]) -> Distances {
-    let mut distances = Distances::new();
-    for (_, row) in nodes {
-        if let Some(time) = peers.and_then(|peers| peers.least_round_trip(row.replica)) {
-            let known = distances.entry(row.zone.clone()).or_insert(time);
-            *known = time.min(*known);
-        }
-    }
-    distances
-}
-
 impl NodeHandle {
     pub(super) fn announcement(&self) -> Result<Announcement, Refusal> {
-        let distances = own_distances(self.peers.as_ref(), &self.registry.node_table().nodes()?);
+        let distances = self.membership.distances(&self.registry.node_table().nodes()?);
         Ok(Announcement { abilities: self.options.abilities.clone(), distances })
     }
 

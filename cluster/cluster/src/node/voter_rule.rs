@@ -1,7 +1,8 @@
 //! Chooses a cell's voters: they are spread over zones as far apart as possible, unless that increases commit latency.
 //!
 //! A commit waits for the voter nearest to the leader. Two voters therefore share the leader's zone only if a commit
-//! through any other zone would be slower by at least [`NEAR_VOTER_MARGIN`].
+//! through any other zone would be slower by at least [`NEAR_VOTER_MARGIN`]. An unknown round-trip time is no reason
+//! to share a zone, and no reason to move a voter.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use twin_storage::consensus::ReplicaId;
 use super::zones::{is_within, nearness};
 use crate::limits::{NEAR_VOTER_MARGIN, VOTERS_MAX};
 
-/// The lowest round-trip time from a node to each zone.
+/// The lowest round-trip time from a node to each zone. Omits the zones whose time is not known yet.
 pub(crate) type Distances = BTreeMap<String, Duration>;
 
 /// A node that could vote in a cell.
@@ -43,7 +44,7 @@ pub(crate) struct Replacement {
     pub(crate) change: Ordering,
     /// True if the new voters would be more concentrated in one zone than the current voters.
     pub(crate) crowds: bool,
-    /// Commit latency would increase by at least `NEAR_VOTER_MARGIN`.
+    /// Commit latency might increase by at least `NEAR_VOTER_MARGIN`.
     pub(crate) slows: bool,
 }
 
@@ -59,7 +60,7 @@ pub(crate) struct VoterRule<'a> {
     home: &'a str,
     /// The distances measured by each node in the `home` zone.
     distances: Vec<&'a Distances>,
-    /// The lowest commit latency that any choice of voters achieves.
+    /// The lowest commit latency that any choice of voters is known to achieve.
     quickest: Duration,
 }
 
@@ -69,7 +70,7 @@ impl<'a> VoterRule<'a> {
         let nodes: Vec<_> = nodes.collect();
         let distances = nodes.iter().filter(|(zone, _)| *zone == home).map(|(_, distances)| *distances).collect();
         let rule = Self { home, distances, quickest: Duration::ZERO };
-        Self { quickest: rule.commit_time(nodes.iter().map(|(zone, _)| *zone)), ..rule }
+        Self { quickest: rule.commit_time(nodes.iter().map(|(zone, _)| *zone), Duration::MAX), ..rule }
     }
 
     /// Evaluates replacing a voter in the zone `from` with a voter in `to`. `others` are the zones of the remaining
@@ -78,11 +79,12 @@ impl<'a> VoterRule<'a> {
         let [old, new] = [from, to].map(|zone| [others, &[zone]].concat());
         let present = self.rank(&old);
         let rank = self.rank(&new);
+        let at_worst = self.commit_time(new.into_iter(), Duration::MAX);
 
         Replacement {
             change: rank.cmp(&present),
             crowds: rank.crowding > present.crowding,
-            slows: is_slower(self.commit_time(new.into_iter()), self.commit_time(old.into_iter())),
+            slows: from != to && is_slower(at_worst, self.commit_time(old.into_iter(), Duration::ZERO)),
             rank,
         }
     }
@@ -94,17 +96,18 @@ impl<'a> VoterRule<'a> {
 
         VoterRank {
             has_none_at_home: !self.home.is_empty() && !zones.contains(&self.home),
-            is_slow: is_slower(self.commit_time(zones.iter().copied()), self.quickest),
+            is_slow: is_slower(self.commit_time(zones.iter().copied(), Duration::ZERO), self.quickest),
             crowding,
         }
     }
 
     /// Estimates the commit latency: the round-trip time from `home` to the second nearest voter, since the nearest is
-    /// the leader. An unmeasured zone counts as infinitely far.
-    fn commit_time<'z>(&self, zones: impl Iterator<Item = &'z str>) -> Duration {
+    /// the leader. `unknown` stands in for each time that is not known.
+    fn commit_time<'z>(&self, zones: impl Iterator<Item = &'z str>, unknown: Duration) -> Duration {
+        let has_home = !self.home.is_empty() && !self.distances.is_empty();
         let distance = |zone: &str| {
             let measured = self.distances.iter().filter_map(|distances| distances.get(zone)).min();
-            if zone == self.home || self.home.is_empty() { Duration::ZERO } else { *measured.unwrap_or(&Duration::MAX) }
+            if zone == self.home || !has_home { Duration::ZERO } else { *measured.unwrap_or(&unknown) }
         };
 
         let mut times: Vec<Duration> = zones.map(distance).collect();
@@ -171,6 +174,26 @@ mod tests {
         let at = |ms| filled(&[("eu/a", 0, 0), ("eu/b", ms, 0), ("us", 100, 0), ("asia", 200, 1)]);
         assert_eq!(at(91), [1, 3, 4]);
         assert_eq!(at(90), [1, 2, 3]);
+    }
+
+    #[test]
+    fn voters_are_in_different_zones_while_round_trip_times_are_unknown() {
+        let candidate = |(zone, replica): (&str, ReplicaId)| VoterCandidate {
+            replica,
+            zone: zone.to_owned(),
+            ..VoterCandidate::default()
+        };
+        let candidates: Vec<_> = ["eu/a", "eu/a", "eu/b", "eu/c"].into_iter().zip(1..).map(candidate).collect();
+        assert_eq!(fill_voters(vec![1], "eu/a", &candidates), [1, 3, 4]);
+    }
+
+    #[test]
+    fn a_replacement_counts_as_slower_while_round_trip_times_are_unknown() {
+        let distances = Distances::from([("us".to_owned(), Duration::from_millis(100))]);
+        let rule = VoterRule::new("eu/a", [("eu/a", &distances)].into_iter());
+        let slows = |from, to| rule.replacement(&["eu/a", "us"], from, to).slows;
+        assert!(slows("eu/b", "asia"), "eu/b may be the nearest zone");
+        assert!(!slows("eu/b", "eu/b"));
     }
 
     #[test]

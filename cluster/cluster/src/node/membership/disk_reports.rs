@@ -12,7 +12,8 @@ use super::participant::Membership;
 use crate::limits::CONDITION_INTERVAL;
 
 impl Membership {
-    /// Sends this node's disk condition to the other nodes periodically, until the node stops.
+    /// Sends this node's disk condition to the other nodes periodically, until the node stops. The reports keep a
+    /// connection open to every node, so the round-trip times are sampled here too.
     pub(crate) async fn report_disk_condition(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
 
@@ -34,6 +35,7 @@ impl Membership {
                 }
             }
 
+            self.sample_round_trips(&peers);
             let condition = self.condition.get();
             for replica in self.others().into_iter().map(|other| other.replica) {
                 if told.insert(replica) {

@@ -31,7 +31,6 @@ use super::participant::Membership;
 use super::voters::VoterSets;
 use crate::FIRST_CELL;
 use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
-use crate::node::profiles::own_distances;
 use crate::node::voter_rule::{Distances, Replacement, VoterRule, is_slower};
 use crate::registry::directory::NodeRow;
 
@@ -279,7 +278,7 @@ impl Membership {
             let Ok(cluster) = self.directory.cluster() else { continue };
             let members = RaftMembers {
                 preferred: cluster.preferred,
-                distances: own_distances(self.own.peers.as_ref(), &nodes),
+                distances: self.distances(&nodes),
                 ..members(&raft.metrics().borrow_watched(), &mut absences, &drained, now)
             };
             let Some(step) = next_step(&nodes, &members) else { continue };

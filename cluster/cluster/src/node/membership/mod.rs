@@ -25,6 +25,7 @@ pub mod changes;
 mod commit_probe;
 mod disk_reports;
 mod disk_watch;
+mod distances;
 mod drains;
 mod failover_log;
 mod foreign_nodes;

@@ -13,6 +13,7 @@ use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
 use super::disk_watch::LocalDiskCondition;
+use super::distances::RoundTripSamples;
 use super::lags::ReplicaLags;
 use super::own_node::LocalNodeInfo;
 use super::stop_reason::NodeStopReason;
@@ -31,6 +32,7 @@ pub(crate) struct Membership {
     /// Held during a change of the voters, and during a leadership transfer, which needs stable voters.
     pub(super) changing_voters: Mutex<()>,
     pub(super) lags: ReplicaLags,
+    pub(super) round_trips: parking_lot::Mutex<BTreeMap<ReplicaId, RoundTripSamples>>,
     pub(super) condition: LocalDiskCondition,
     /// How long this node has led the first cell without a commit; `None` unless that time is long enough to count as a
     /// stall.
@@ -71,6 +73,7 @@ impl Membership {
             changed,
             changing_voters,
             lags,
+            round_trips: parking_lot::Mutex::default(),
             condition,
             standstill: parking_lot::Mutex::default(),
             stalled_cells: parking_lot::Mutex::default(),
