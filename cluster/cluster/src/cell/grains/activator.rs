@@ -27,7 +27,7 @@ use super::activation_queue::{ActivationQueue, GrainLoadJob};
 use super::loader::load_packed;
 use super::owner::GrainOwner;
 use super::slow_turns::{TurnMeter, is_long};
-use crate::cell::grains::limits::SLOW_LANES;
+use crate::limits::SLOW_LANES;
 
 /// A grain with queued commands.
 pub(super) struct PendingGrain {

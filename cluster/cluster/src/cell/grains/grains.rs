@@ -38,9 +38,8 @@ use super::owner::GrainOwner;
 use super::slow_turns::{TurnMeter, is_long};
 use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
-use crate::cell::grains::limits::SLOW_LANES;
 use crate::cell::twin_hash::twin_hash;
-use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX};
+use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX, SLOW_LANES};
 
 struct ActiveGrain {
     grain: Grain,

@@ -6,7 +6,6 @@
 mod activation_queue;
 mod activator;
 mod grains;
-pub(super) mod limits;
 mod loader;
 mod owner;
 mod slow_turns;

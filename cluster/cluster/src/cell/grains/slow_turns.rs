@@ -13,7 +13,7 @@ use twin_core::command::TwinCommand;
 use twin_core::grain::OwningCell;
 use twin_core::ids::MQTT_GATEWAY;
 
-use crate::cell::grains::limits::{LONG_TURN_BYTES_SQUARED, ORDINARY_TURN, READING_COST_BYTES, TURN_DEBT_MAX};
+use crate::limits::{LONG_TURN_BYTES_SQUARED, ORDINARY_TURN, READING_COST_BYTES, TURN_DEBT_MAX};
 
 thread_local! {
     /// When this thread's debt ends. The debt is per thread, since a caller may submit many batches without yielding.

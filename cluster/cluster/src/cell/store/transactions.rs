@@ -19,8 +19,9 @@ use twin_core::trace::{Span, SpanKind};
 
 use super::cell::CellStore;
 use super::leadership::CellLeadership;
-use crate::cell::grains::limits::TRANSACTION_INLINE_TWINS_MAX;
-use crate::limits::{GRAIN_POLL_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
+use crate::limits::{
+    GRAIN_POLL_INTERVAL, RETRY_BUSY_MS, TRANSACTION_INLINE_TWINS_MAX, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX,
+};
 use crate::run_blocking;
 
 /// A transaction that has not run yet.
