@@ -30,6 +30,9 @@ impl CellHandle {
         closed(found.as_ref().map(|(site, _)| site))?;
         if found.is_none() {
             closed_before?;
+            if limit.is_none() {
+                self.confirm_missing(twin).await?;
+            }
         }
         entries(twin, found)
     }

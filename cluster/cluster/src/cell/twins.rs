@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twin_consensus::CommitCallback;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
-use twin_core::grain::{ReplyHandle, TransactionResult};
+use twin_core::grain::{ReplyHandle, TransactionRefusal, TransactionResult};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteGroup;
@@ -29,30 +29,43 @@ impl CellHandle {
             Box::pin(check_lists(self, twin, site)).await?;
         }
 
-        let is_confined = matches!(command, TwinCommand::InSite { .. });
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |answer| {
             // The caller may have been cancelled. The command runs regardless.
             let _ = sender.send(answer);
         });
         self.submit(twin, command, bytes, reply);
-        let answer = receiver.await.unwrap_or_else(|_| Err(owner_changed()));
-
-        if !is_confined && matches!(answer, Err(Refusal::NotFound { .. })) {
-            Box::pin(self.check_id_is_still_here(twin)).await?;
-        }
-        answer
+        receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
     /// Refuses if the id of a twin that this cell lacks has passed to another cell, where the twin may exist.
     ///
-    /// A cell voids its claim before the id passes on, so only a void claim needs a current registry.
-    async fn check_id_is_still_here(&self, twin: &TwinId) -> Result<(), Refusal> {
+    /// An id passes on only after this cell has voided its claim or deleted the claim's site. Only then is a current
+    /// registry needed.
+    ///
+    /// **Invariant:** a caller that is not limited to a site gets [`Refusal::NotFound`] only after this check.
+    pub(super) async fn confirm_missing(&self, twin: &TwinId) -> Result<(), Refusal> {
         let Some(claim) = self.node.registry.claim(twin)? else { return Ok(()) };
-        if self.store.by_claim(twin, claim.number, || ()).is_none() {
-            Nodes(&self.feature_context()).catch_up_registry().await?;
+        if self.store.by_claim(twin, claim.number, || ()).is_none() || self.directory.placed(&claim.site)?.is_none() {
+            Box::pin(Nodes(&self.feature_context()).catch_up_registry()).await?;
         }
         self.check_claim(twin, &mut TwinCommand::Read)
+    }
+
+    /// Wraps the reply to a command, so that it passes [`Refusal::NotFound`] through [`Self::confirm_missing`].
+    fn confirming_missing(&self, twin: &TwinId, command: &TwinCommand, reply: ReplyHandle) -> ReplyHandle {
+        if !self.registry().has_further_cells() || matches!(command, TwinCommand::InSite { .. }) {
+            return reply;
+        }
+        let this = self.clone();
+        let twin = twin.clone();
+        ReplyHandle::once(move |answer| {
+            if !matches!(answer, Err(Refusal::NotFound { .. })) {
+                return reply.send(answer);
+            }
+            let runtime = this.store.runtime.clone();
+            runtime.spawn(async move { reply.send(this.confirm_missing(&twin).await.and(answer)) });
+        })
     }
 
     /// Runs commands on an existing twin in order, and returns their answers. Each command comes with its encoded size.
@@ -77,6 +90,7 @@ impl CellHandle {
 
             let (sender, receiver) = tokio::sync::oneshot::channel();
             let reply = ReplyHandle::once(move |answer| drop(sender.send(answer)));
+            let reply = self.confirming_missing(twin, &command, reply);
             batch.push(SubmittedMessage { twin: twin.clone(), command, bytes, reply });
             receivers.push(receiver);
         }
@@ -98,7 +112,7 @@ impl CellHandle {
         if let Err(refusal) = self.check_box_twin(twin, &command).and_then(|()| self.check_claim(twin, &mut command)) {
             return reply.send(Err(refusal));
         }
-        if let Some(reply) = self.enter_site_gate(&command, reply) {
+        if let Some(reply) = self.enter_site_gate(&command, self.confirming_missing(twin, &command, reply)) {
             self.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent: false });
         }
     }
@@ -123,7 +137,15 @@ impl CellHandle {
             self.check_claim(twin, command)?;
         }
         let read = self.confine(TwinCommand::ReadAlarms, limit)?;
-        self.store.transact(confined, &read, bytes).await
+        let first = confined.first().filter(|_| limit.is_none()).map(|(twin, _)| twin.clone());
+
+        let result = self.store.transact(confined, &read, bytes).await;
+        if let Err(TransactionRefusal { twin: Some(twin), refusal: Refusal::NotFound { .. } }) = &result
+            && first.as_ref() == Some(twin)
+        {
+            self.confirm_missing(twin).await?;
+        }
+        result
     }
 
     /// Restricts a command to `site`, if one is given, so that twins of other sites are treated as missing. The twin's

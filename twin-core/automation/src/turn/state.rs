@@ -102,6 +102,8 @@ impl TwinAutomation {
     ) -> Option<(SiteId, Effects)> {
         if let TwinCommand::Hook(request) = &command {
             return match TwinRequest::decode(request) {
+                // Refuse as `NotFound`, which the cell confirms before the message counts as unknown.
+                request if !hooked.twin().exists() => self.answer_request(hooked, request, environment),
                 Ok(TwinRequest::IngestNext { .. }) if self.has_deferred_message => {
                     hooked.answer(Err(mailbox_full()));
                     None

@@ -62,7 +62,7 @@ thread_safe! {
         pub(super) admission: Arc<AdmissionControl>,
         pub(super) budgets: Arc<StorageBudgets>,
         pub(super) counters: Arc<ClusterCounters>,
-        pub(super) runtime: Handle,
+        pub(crate) runtime: Handle,
         ready: tokio::sync::watch::Sender<bool>,
     }
 }
