@@ -133,6 +133,10 @@ impl Feature for Ingest {
                 if self.cell.feature::<Automation>().definitions_in_use()?.0.revision < revision {
                     return Err(owner_changed());
                 }
+                // Empty lists ask whether this node still leads.
+                if twins.iter().all(|(_, messages)| messages.is_empty()) {
+                    self.cell.confirm_committed().await?;
+                }
                 let taken = twins.into_iter().map(|twin| self.take_in_order(&template, limit.as_ref(), twin));
                 Ok(Response::Outcomes(join_all(taken.collect::<Vec<_>>()).await))
             }

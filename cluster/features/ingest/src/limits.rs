@@ -7,9 +7,12 @@ use std::time::Duration;
 pub const HOLD: Duration = Duration::from_secs(8);
 /// Pause before the messages without an outcome are retried.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Timeout for reporting problems to the first cell. Short, so that an outage of the first cell does not delay the
-/// messages of other cells.
+/// Timeout for reporting problems to the first cell, and for checking that leaders respond. Short, so that an outage of
+/// the first cell does not delay the messages of other cells.
 pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of items in all `each` lists of a request, since every item becomes a command. Enough for a full body
+/// of 100-byte items.
+pub(crate) const ITEMS_MAX: usize = 10_000;
 /// Maximum number of problems kept for one template, or listed in one response.
 pub const PROBLEMS_MAX: usize = 20;
 /// Maximum length of a problem's reason, in bytes.

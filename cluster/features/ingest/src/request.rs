@@ -17,7 +17,7 @@ use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 
 use crate::feature::{Ingest, request};
-use crate::limits::{HOLD, NOTE_TIMEOUT, PROBLEMS_MAX, REASON_BYTES_MAX, RETRY_PAUSE};
+use crate::limits::{HOLD, ITEMS_MAX, NOTE_TIMEOUT, PROBLEMS_MAX, REASON_BYTES_MAX, RETRY_PAUSE};
 use crate::problems::MessageProblem;
 
 /// The outcomes of a request's messages.
@@ -95,8 +95,10 @@ impl Ingest {
             }
         };
         if timeout_at(until, deliver).await.is_err() {
-            let message = format!("some messages found no leader for {} s; send the request again", HOLD.as_secs());
-            return Err(IngestError::Undecided(Refusal::Unavailable { message, retry_after_ms: 1000 }));
+            // Deliver empty lists, to tell busy leaders from missing ones.
+            pending.values_mut().for_each(Vec::clear);
+            drop(timeout(NOTE_TIMEOUT, self.deliver(&found, limit, &mut pending, &mut tally)).await);
+            return Err(IngestError::Undecided(timed_out(pending.is_empty())));
         }
 
         if !tally.problems.is_empty() {
@@ -170,9 +172,22 @@ impl Ingest {
                 }
                 tally.add(Some(&twin), outcome, self.cell.clock().wall());
             }
+            if messages.is_empty() {
+                pending.remove(&twin);
+            }
         }
-        pending.retain(|_, messages| !messages.is_empty());
     }
+}
+
+/// The refusal of a request whose messages had no outcome within [`HOLD`].
+fn timed_out(has_leaders: bool) -> Refusal {
+    let seconds = HOLD.as_secs();
+    if has_leaders {
+        let what = format!("some messages have waited for {seconds} s, and others may have been accepted");
+        return Refusal::Busy { what, retry_after_ms: 1000 };
+    }
+    let message = format!("some messages found no leader for {seconds} s; send the request again");
+    Refusal::Unavailable { message, retry_after_ms: 1000 }
 }
 
 fn split(map: &MessageMap, body: &[u8], tally: &mut Tally, now: WallTime) -> Result<Pending, IngestError> {
@@ -181,7 +196,15 @@ fn split(map: &MessageMap, body: &[u8], tally: &mut Tally, now: WallTime) -> Res
         tally.add(None, Ingested::Unreadable("the request's body is not JSON".to_owned()), now);
         return Ok(pending);
     };
-    for item in map.values.items(&whole).map_err(IngestError::TooMany)? {
+    let items = map.values.items(&whole).map_err(IngestError::TooMany)?;
+    if items.len() > ITEMS_MAX {
+        return Err(IngestError::TooMany(format!(
+            "the lists have {} readings in all; the limit is {ITEMS_MAX}",
+            items.len()
+        )));
+    }
+
+    for item in items {
         let named = |item: &serde_json::Value| Ok((map.twin_of(item, &whole)?, item.to_string()));
         match item.and_then(named) {
             Ok((twin, text)) if text.len() > MESSAGE_BYTES_MAX => {

@@ -23,7 +23,7 @@ fn http_message_waits_out_failover_and_its_reading_is_stored() {
     three.members[active].kill();
     // On a busy machine an election may outlast the 8 s for which a request is held, but no request may fail earlier.
     let is_taken = |(status, body): &(u16, serde_json::Value)| {
-        assert!(*status == 200 || body["detail"].as_str().unwrap().contains("no leader for 8 s"), "{status} {body}");
+        assert!(*status == 200 || body["detail"].as_str().unwrap().contains("for 8 s"), "{status} {body}");
         body["taken"] == 1
     };
     twin_testkit::blocking::wait_for("the message is accepted", || post(&three, 13), is_taken);
