@@ -42,8 +42,24 @@ pub const ELECTION_MIN_MS: u64 = 600;
 /// The longest election timeout, which is also the duration of a leader's lease. A dead leader is replaced within about
 /// twice this time.
 pub const ELECTION_MAX_MS: u64 = 800;
-/// Timeout for installing a snapshot once it is sent, in milliseconds. Long, because all rows of the group are written.
-pub const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
+/// Timeout for a replica to respond to a small append request, or to accept more of a snapshot. The slowest working
+/// disks need a tenth of this time.
+pub const PEER_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Slowest line between nodes that the timeout of an append request allows for: 32 kbit/s. A long timeout does no harm,
+/// since the stream also ends when its entries are due to be purged.
+pub const PEER_BYTES_PER_S_MIN: u64 = 4000;
+/// Upper bound to which a snapshot's progress timeout doubles on a slow line.
+pub const PEER_PROGRESS_TIMEOUT_MAX: Duration = Duration::from_secs(640);
+/// Timeout for installing a snapshot once it is sent, as a multiple of the progress timeout. Long, because all rows of
+/// the group are written.
+pub const SNAPSHOT_INSTALL_PERIODS: u32 = 60;
+/// Timeout for receiving one chunk of a snapshot: enough at 35 kbit/s.
+pub const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest silence of a forwarded REST request. A method call through Azure's API may wait for an hour.
+pub const FORWARDED_SILENCE_MAX: Duration = Duration::from_mins(65);
+/// Longest silence of a node that serves a backup or an export. An export whose condition matches nothing is silent
+/// while it reads the whole cell.
+pub const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_mins(15);
 /// The log retained for lagging replicas may take at most 1/N of the log's budget, where N is this value.
 pub const LOG_KEPT_PART: u64 = 4;
 /// Lagging replicas are sent no more entries once the log that they need exceeds 1/N of the log's budget, where N is

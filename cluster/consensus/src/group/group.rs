@@ -17,7 +17,7 @@ use super::ticks::pause_ticks_while_core_is_blocked;
 use crate::boxed_future;
 use crate::commit::{Committer, LeadershipHooks, PlantedBug};
 use crate::counters::CommitCounters;
-use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS, SNAPSHOT_TIMEOUT_MS};
+use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS};
 use crate::peers::{GroupPeers, ReplicaClientFactory};
 
 /// The id of the replica that founds a group. Replicas that join later pick random ids.
@@ -206,7 +206,6 @@ fn config(name: &str, has_peers: bool) -> Config {
         // A leader without a quorum stops its heartbeats, so that the followers that it still reaches can elect another
         // leader.
         quorum_loss_probe_interval: has_peers.then_some(2 * election_timeout_max),
-        install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         // openraft's snapshots are the storage's durable checkpoints. `LogPurger` triggers the snapshots and, if there
         // are peers, also decides how far to purge.
         snapshot_policy: openraft::SnapshotPolicy::Never,

@@ -117,7 +117,10 @@ impl LogPurger {
             self.log.end_catch_up();
         }
 
-        peers.shed_below(shed_below);
+        // openraft purges no further than its snapshot. A replica that was shed beyond that point would get neither
+        // entries nor a snapshot.
+        let snapshot = self.raft.metrics().borrow_watched().snapshot.map_or(0, |log_id| log_id.index);
+        peers.shed_below(shed_below.min(snapshot));
         self.raft.trigger().purge_log(purge_upto).await
     }
 

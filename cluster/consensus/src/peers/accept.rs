@@ -6,7 +6,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -16,22 +15,21 @@ use openraft::raft::AppendEntriesRequest;
 use quinn::{Connection, Incoming, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use twin_core::numbers::CellId;
-use twin_storage::SnapshotReceiver;
-use twin_storage::consensus::{LogId, Raft, ReplicaId, Snapshot, TypeConfig, Vote};
+use twin_storage::consensus::{LogId, Raft, ReplicaId, TypeConfig, Vote};
 use twin_transports::auth::export;
 use twin_transports::peers::{describe_tls_failure, distrusts_certificate, peer_certificate, peer_key};
 
 use super::links::{ByteStream, PeerLinks, TrafficKind};
-use super::network::SnapshotHead;
+use super::progress::WatchedStream;
 use super::raft_messages::{AppendResponse, VoteMessage};
+use super::snapshots::install;
 use super::wire::{self, PeerRequest};
 use crate::boxed_future;
 use crate::commit::read_index;
-use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_TIMEOUT};
+use crate::limits::{FORWARDED_SILENCE_MAX, PEER_HEADER_TIMEOUT};
 
 /// A REST connection that a standby forwarded: its byte stream, and the client's address.
 pub type ForwardedStream = (Box<dyn ByteStream>, Option<SocketAddr>);
@@ -198,7 +196,9 @@ impl PeerLinks {
 
         if let PeerRequest::Rest { client } = header.ask {
             if let Some(on_forwarded) = self.inner.on_forwarded.get() {
-                on_forwarded((Box::new(tokio::io::join(recv, send)), client));
+                let stream =
+                    WatchedStream::new(tokio::io::join(recv, send), self, member.replica, FORWARDED_SILENCE_MAX);
+                on_forwarded((Box::new(stream), client));
             }
             return Ok(());
         }
@@ -224,13 +224,15 @@ impl PeerLinks {
         }
 
         // The group's local replica may not have started yet.
-        let Some(raft) = replication.as_ref().and_then(|replication| replication.raft.get()) else {
-            return Err(io::ErrorKind::NotConnected.into());
-        };
-        let fence = replication.as_ref().and_then(|replication| *replication.fence.lock());
+        let replication = replication.ok_or(io::ErrorKind::NotConnected)?;
+        let raft = replication.raft.get().ok_or(io::ErrorKind::NotConnected)?;
+        let fence = *replication.fence.lock();
         match header.ask {
-            PeerRequest::Append => return append(raft, fence, send, recv, (self.clone(), member.replica)).await,
-            PeerRequest::Snapshot => install(raft, fence, &self.inner.data_dir, &mut send, &mut recv).await?,
+            PeerRequest::Append => {
+                let from = (self.clone(), member.replica);
+                return wire::unless_abandoned(send.stopped(), append(raft, fence, send, recv, from)).await;
+            }
+            PeerRequest::Snapshot => install(raft, &replication, &self.inner.data_dir, &mut send, &mut recv).await?,
             PeerRequest::Vote | PeerRequest::PreVote => {
                 let message: VoteMessage = wire::read(&mut recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
                 if message.last_log_id < fence {
@@ -266,7 +268,7 @@ impl PeerLinks {
     }
 }
 
-fn check_leader(vote: &Vote, fence: Option<LogId>) -> io::Result<()> {
+pub(super) fn check_leader(vote: &Vote, fence: Option<LogId>) -> io::Result<()> {
     if fence.is_some_and(|fence| vote.leader_id.term < fence.leader_id.term) {
         return Err(io::Error::other("the leader's term is before this replica's fence"));
     }
@@ -303,43 +305,4 @@ async fn append(
         wire::write(&mut send, &response).await?;
     }
     send.finish().map_err(io::Error::other)
-}
-
-#[boxed_future]
-async fn install(
-    raft: &Raft,
-    fence: Option<LogId>,
-    folder: &Path,
-    send: &mut SendStream,
-    recv: &mut RecvStream,
-) -> io::Result<()> {
-    let SnapshotHead { vote, meta } = wire::read(recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    check_leader(&vote, fence)?;
-
-    let folder = folder.to_owned();
-    let (chunks, mut queue) = mpsc::channel::<Vec<u8>>(2);
-    let writing = tokio::task::spawn_blocking(move || {
-        let mut received = SnapshotReceiver::create_in(&folder)?;
-        while let Some(chunk) = queue.blocking_recv() {
-            received.push(&chunk)?;
-        }
-        received.finish()
-    });
-
-    loop {
-        // An empty chunk marks the end, so a truncated snapshot is never installed.
-        let chunk = wire::read_bytes(recv, PEER_FRAME_BYTES_MAX).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-        if chunk.is_empty() {
-            break;
-        }
-        if chunks.send(chunk).await.is_err() {
-            // The snapshot writer has failed, for example on a full disk. Its error is returned below.
-            break;
-        }
-    }
-    drop(chunks);
-
-    let snapshot = Snapshot { meta, snapshot: writing.await.map_err(io::Error::other)?? };
-    let response = raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?;
-    wire::write(send, &response).await
 }

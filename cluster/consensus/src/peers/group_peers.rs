@@ -16,23 +16,18 @@ use super::wire::{self, PeerRequest};
 use crate::boxed_future;
 
 /// The replication state that the links keep for one group.
+#[derive(Default)]
 pub(super) struct ReplicationState {
     /// This node's replica. Unset until the replica is ready to serve messages.
     pub(super) raft: OnceLock<Raft>,
     /// Replicas whose log ends below this index are sent no more entries.
     shed_below: watch::Sender<u64>,
     pub(super) copies: SnapshotTransfers,
+    /// Held while this replica receives and installs a snapshot.
+    pub(super) snapshot_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) acknowledged: AcknowledgedIndexes,
     /// See [`GroupPeers::with_fence`].
     pub(super) fence: Mutex<Option<LogId>>,
-}
-
-impl Default for ReplicationState {
-    fn default() -> Self {
-        let copies = SnapshotTransfers::default();
-        let acknowledged = AcknowledgedIndexes::default();
-        Self { raft: OnceLock::new(), shed_below: watch::Sender::new(0), copies, acknowledged, fence: Mutex::default() }
-    }
 }
 
 /// The other replicas of one group. Cheap to clone.
@@ -124,11 +119,13 @@ impl GroupPeers {
         self.replication.shed_below.send_replace(index);
     }
 
-    /// Resolves once the leader must stop sending entries to `replica`, whose log ends at `matched`, because it lags
-    /// too far. A replica that is catching up from a snapshot is exempt.
-    pub(super) async fn is_shed(&self, replica: ReplicaId, matched: u64) {
+    /// Resolves once the leader must stop sending entries to `replica`, because the entries after `sent_after` are due
+    /// to be purged. A replica that is catching up from a snapshot is exempt.
+    pub(super) async fn is_shed(&self, replica: ReplicaId, sent_after: impl Fn() -> Option<u64>) {
         let mut shed_below = self.replication.shed_below.subscribe();
         // Cannot fail: the watch channel's sender lives as long as this handle.
-        let _ = shed_below.wait_for(|below| matched < *below && !self.copies().has(replica)).await;
+        let _ = shed_below
+            .wait_for(|below| sent_after().is_some_and(|index| index < *below) && !self.copies().has(replica))
+            .await;
     }
 }

@@ -23,11 +23,14 @@ use super::devices::OnForwardedDevice;
 use super::foreign_nodes::ForeignNodes;
 use super::group_peers::ReplicationState;
 use super::member::MemberLookup;
+use super::progress::WatchedStream;
 use super::requests::OnPeerRequest;
 use super::threads::PeerRuntime;
 use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::boxed_future;
-use crate::limits::{DISK_CONDITION_TTL, PEER_CONNECT_TIMEOUT, PEER_ROUND_TRIP_EXCESS_MAX};
+use crate::limits::{
+    DISK_CONDITION_TTL, DOWNLOAD_SILENCE_MAX, FORWARDED_SILENCE_MAX, PEER_CONNECT_TIMEOUT, PEER_ROUND_TRIP_EXCESS_MAX,
+};
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -281,9 +284,13 @@ impl PeerLinks {
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> io::Result<Box<dyn ByteStream>> {
-        let carries = if is_download { TrafficKind::Downloads } else { TrafficKind::Requests };
+        let (carries, silence_max) = if is_download {
+            (TrafficKind::Downloads, DOWNLOAD_SILENCE_MAX)
+        } else {
+            (TrafficKind::Requests, FORWARDED_SILENCE_MAX)
+        };
         let (send, recv) = self.open_to_node(carries, to, PeerRequest::Rest { client }).await?;
-        Ok(Box::new(tokio::io::join(recv, send)))
+        Ok(Box::new(WatchedStream::new(tokio::io::join(recv, send), self, to, silence_max)))
     }
 
     #[boxed_future]

@@ -6,7 +6,8 @@
 //! - `links` opens streams to other nodes, and `accept` serves the streams that they open;
 //! - `group_peers` is one Raft group's view of the links, which all groups share;
 //! - `devices` forwards the connections of devices that reached a standby;
-//! - `network` implements openraft's network traits;
+//! - `network` implements openraft's network traits, with `appends` and `snapshots`;
+//! - `progress` ends streams on which a node makes no progress;
 //! - `requests` carries other requests between nodes;
 //! - `copies` tracks snapshot transfers, and `acknowledged` tracks how much of the log each replica has acknowledged;
 //! - `lineage` probes nodes that may now belong to another lineage of the cluster;
@@ -20,6 +21,7 @@
 
 mod accept;
 mod acknowledged;
+mod appends;
 mod copies;
 mod devices;
 mod foreign_nodes;
@@ -28,8 +30,10 @@ mod lineage;
 mod links;
 mod member;
 mod network;
+mod progress;
 mod raft_messages;
 mod requests;
+mod snapshots;
 mod threads;
 pub mod wire;
 

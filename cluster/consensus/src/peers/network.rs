@@ -13,37 +13,19 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_util::task::AbortOnDropHandle;
 use twin_storage::SnapshotData;
-use twin_storage::consensus::{Peer, ReplicaId, Snapshot, SnapshotMeta, TypeConfig, Vote};
+use twin_storage::consensus::{Peer, ReplicaId, Snapshot, TypeConfig, Vote};
 
+use super::appends::AppendStream;
 use super::group_peers::GroupPeers;
-use super::raft_messages::{AppendRejection, AppendResponse, VoteMessage};
+use super::progress::ProgressTimeout;
+use super::raft_messages::VoteMessage;
+use super::snapshots;
 use super::wire::{self, PeerRequest};
 use crate::limits::{APPEND_RETRY_PAUSE, ROLLED_BACK_BACKOFF_MAX, ROLLED_BACK_BACKOFF_MIN};
-
-/// Priority of a snapshot's stream. All other streams have 0, and QUIC sends higher priorities first.
-const SNAPSHOT_PRIORITY: i32 = -1;
-/// After reading a snapshot chunk, the sender sleeps for this multiple of the read's duration, to leave CPU time for
-/// clients.
-const SNAPSHOT_SLEEP_FACTOR: u32 = 3;
-/// Longest sleep between snapshot chunks. Keeps a transfer above 40 MB/s if disk and network allow, so that the log
-/// retained for it stays short.
-const SNAPSHOT_SLEEP_MAX: Duration = Duration::from_millis(5);
-
-/// Placeholder for a replica's matched index until its first response on a stream.
-const UNANSWERED: u64 = u64::MAX;
-
-/// The header of a snapshot's stream.
-#[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotHead {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
-}
 
 /// The result of an append request.
 type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -56,6 +38,7 @@ pub(crate) struct ReplicaClientFactory(pub(crate) Option<GroupPeers>);
 pub(crate) struct ReplicaClient {
     peers: Option<GroupPeers>,
     target: ReplicaId,
+    progress: ProgressTimeout,
 }
 
 fn unreachable(error: &(impl std::error::Error + 'static)) -> Unreachable<TypeConfig> {
@@ -92,7 +75,7 @@ impl RaftNetworkFactory<TypeConfig> for ReplicaClientFactory {
     /// Ignores the `Peer`, and looks the address up among the cluster's members: the Raft membership has no address for
     /// the founding replica.
     async fn new_client(&mut self, target: ReplicaId, _: &Peer) -> ReplicaClient {
-        ReplicaClient { peers: self.0.clone(), target }
+        ReplicaClient { peers: self.0.clone(), target, progress: ProgressTimeout::default() }
     }
 }
 
@@ -108,7 +91,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
     /// Pipelines requests on one QUIC stream, which returns their results in order.
     fn stream_append<S>(
         &mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
     ) -> BoxFuture<'_, Result<BoxStream<'_, AppendOutcome>, RPCError<TypeConfig>>>
     where
@@ -121,50 +104,26 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
             if opened.is_err() {
                 sleep_until(again_at).await;
             }
-            let (mut send, recv) = opened.map_err(|error| RPCError::from(unreachable(&error)))?;
+            let opened = opened.map_err(|error| unreachable(&error))?;
 
-            let peers = self.peers().map_err(|error| RPCError::from(unreachable(&error)))?.clone();
-            let told = peers.clone();
-            let sending = AbortOnDropHandle::new(tokio::spawn(async move {
-                while let Some(request) = input.next().await {
-                    told.acknowledged().committed(request.leader_commit.as_ref().map_or(0, |log_id| log_id.index));
-                    wire::write(&mut send, &request).await?;
-                }
-                send.finish().map_err(io::Error::other)
-            }));
+            let peers = self.peers().map_err(|error| unreachable(&error))?.clone();
+            let appends = AppendStream::start(peers, self.target, opened, input);
 
-            let target = self.target;
-            let results = stream::unfold(Some((recv, sending, peers, UNANSWERED)), move |state| async move {
-                let (mut recv, sending, peers, matched) = state?;
-                let result = tokio::select! {
-                    result = wire::read::<AppendResponse>(&mut recv) => result,
-                    () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too far behind the \
-                        log, and will receive a snapshot")),
-                };
+            let results = stream::unfold(Some((appends, true)), move |state| async move {
+                let (mut appends, is_first) = state?;
+                let result = appends.next().await;
 
                 // Pause before reporting a failure. openraft's own backoff delays only the requests, so it has no
                 // effect if a replica that is not running yet closes the stream without reading a request. A stream
                 // that ends after a response has not failed, and needs no pause: a new leader uses about ten such
                 // streams in a row to find a replica's last entry.
-                if result.as_ref().map_or(true, |answer| answer.is_none() && matched == UNANSWERED) {
+                if result.as_ref().map_or(true, |result| result.is_none() && is_first) {
                     sleep_until(again_at).await;
                 }
 
-                match result {
-                    Ok(None) => None,
-                    Ok(Some(Ok(matching))) => {
-                        let matched = matching.as_ref().map_or(0, |log_id| log_id.index);
-                        peers.acknowledged().add(target, matched);
-                        Some((Ok(Ok(matching)), Some((recv, sending, peers, matched))))
-                    }
-                    // Report a rolled-back replica as unreachable. If a conflict were reported instead, openraft would
-                    // resend the same entries immediately, in an endless loop.
-                    Ok(Some(Err(AppendRejection::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
-                        Some((Err(unreachable(&io::Error::other("the replica's disk was rolled back")).into()), None))
-                    }
-                    Ok(Some(Err(rejection))) => Some((Ok(Err(rejection.into())), None)),
-                    Err(error) => Some((Err(unreachable(&error).into()), None)),
-                }
+                let result = result.transpose()?.map_err(|error| unreachable(&error).into());
+                let state = matches!(result, Ok(Ok(_))).then_some((appends, false));
+                Some((result, state))
             });
 
             Ok(results.boxed())
@@ -211,49 +170,21 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        if let Some(peers) = &self.peers {
-            peers.copies().begin(self.target, snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index));
-        }
-        let sent = self.send_snapshot(vote, snapshot);
+        let peers = self.peers().map_err(|error| unreachable(&error))?.clone();
+        peers.copies().begin(self.target, snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index));
+
+        let sending = snapshots::send(&peers, self.target, vote, snapshot, &mut self.progress);
         let sent = tokio::select! {
-            sent = sent => sent.map_err(|error| unreachable(&error).into()),
+            biased;
             closed = cancel => Err(closed.into()),
+            error = snapshots::until_useless(&peers, self.target) => Err(unreachable(&error).into()),
+            sent = sending => sent.map_err(|error| unreachable(&error).into()),
         };
-        if let Some(peers) = &self.peers {
-            match &sent {
-                Ok(_) => peers.copies().installed(self.target),
-                Err(_) => peers.copies().fail(self.target),
-            }
+
+        match &sent {
+            Ok(_) => peers.copies().installed(self.target),
+            Err(_) => peers.copies().fail(self.target),
         }
         sent
-    }
-}
-
-impl ReplicaClient {
-    /// Sends a snapshot. Its rows are read from the file during the transfer, a few chunks ahead.
-    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<SnapshotResponse<TypeConfig>> {
-        let (mut send, mut recv) = self.peers()?.open(self.target, PeerRequest::Snapshot).await?;
-        // Lower the priority, so that entries and heartbeats are sent first. This fails only if the stream is closed,
-        // which the next write reports.
-        drop(send.set_priority(SNAPSHOT_PRIORITY));
-        wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;
-        let (read, mut chunks) = mpsc::channel(2);
-        tokio::task::spawn_blocking(move || {
-            let mut begun = Instant::now();
-            for chunk in snapshot.snapshot.into_chunks() {
-                let worked = begun.elapsed();
-                if read.blocking_send(chunk).is_err() {
-                    return;
-                }
-                std::thread::sleep((worked * SNAPSHOT_SLEEP_FACTOR).min(SNAPSHOT_SLEEP_MAX));
-                begun = Instant::now();
-            }
-        });
-        while let Some(chunk) = chunks.recv().await {
-            wire::write_bytes(&mut send, &chunk?).await?;
-        }
-        wire::write_bytes(&mut send, &[]).await?;
-        send.finish().map_err(io::Error::other)?;
-        wire::read(&mut recv).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 }

@@ -124,13 +124,18 @@ pub struct DeviceConnectionInfo {
     pub server_name: Option<String>,
 }
 
-/// Writes one frame.
-pub async fn write(stream: &mut SendStream, message: &impl Serialize) -> io::Result<()> {
+/// Encodes one frame, with its length.
+pub(super) fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut frame = vec![0; 4];
     rmp_serde::encode::write(&mut frame, message).map_err(io::Error::other)?;
     let length = u32::try_from(frame.len() - 4).map_err(io::Error::other)?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(stream.write_all(&frame).await?)
+    Ok(frame)
+}
+
+/// Writes one frame.
+pub async fn write(stream: &mut SendStream, message: &impl Serialize) -> io::Result<()> {
+    Ok(stream.write_all(&encode(message)?).await?)
 }
 
 /// Writes one frame with field names, so that any release can read the fields that it knows.
@@ -178,6 +183,19 @@ pub async fn read_at_most<T: DeserializeOwned>(stream: &mut RecvStream, bytes_ma
     let frame = read_bytes(stream, bytes_max).await?;
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     frame.map(|frame| rmp_serde::from_slice(&frame).map_err(invalid)).transpose()
+}
+
+/// Runs `work` for a peer, but fails once the peer has stopped waiting for the response. `stopped` is
+/// [`SendStream::stopped`] of the response's stream.
+pub(super) async fn unless_abandoned(
+    stopped: impl Future,
+    work: impl Future<Output = io::Result<()>>,
+) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        done = work => done,
+        _ = stopped => Err(io::ErrorKind::ConnectionAborted.into()),
+    }
 }
 
 #[cfg(test)]

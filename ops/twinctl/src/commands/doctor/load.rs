@@ -66,7 +66,8 @@ pub(super) fn check(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resu
             "Raft log awaiting purge",
             "twinmesh_log_bytes",
             "twinmesh_log_bytes_max",
-            "log purging is waiting for checkpoints; check whether the disk is slow",
+            "the log is kept until a checkpoint covers it and the replicas have received it; check whether this disk is slow, \
+             and whether `twinctl node list` shows a lagging node",
         ),
         (
             "writes awaiting a checkpoint",
