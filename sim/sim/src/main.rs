@@ -113,6 +113,7 @@ type ReplayOutcome = (Result<twin_sim::replay::Summary, ReplayError>, InterruptL
 
 fn run(args: ReplayArgs, bar: &ReplayProgressBar) -> anyhow::Result<ReplayOutcome> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    bar.log();
     let traces = {
         let _on_it = runtime.enter();
         SpanExporterHandle::start(ExporterOptions {
@@ -121,7 +122,6 @@ fn run(args: ReplayArgs, bar: &ReplayProgressBar) -> anyhow::Result<ReplayOutcom
             sample_ratio: args.trace_ratio,
         })?
     };
-    bar.log();
 
     let replay = Replay::prepare(args.options()?)?;
     for note in replay.left_out() {
