@@ -10,6 +10,7 @@
 #![allow(clippy::disallowed_methods, reason = "the kernel simulates the clocks and the randomness")]
 
 mod faults;
+mod knobs;
 mod limits;
 mod logging;
 mod plan;
@@ -18,7 +19,8 @@ pub mod search;
 mod workloads;
 mod world;
 
-pub use faults::Fault;
+pub use faults::{Fault, Sickness};
+pub use knobs::Knobs;
 pub use plan::{Bug, Plan};
 pub use run::{run, scenario};
 pub use workloads::{Workload, back_up, start_agent, start_chillers, start_gateway};

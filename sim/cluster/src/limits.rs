@@ -43,6 +43,20 @@ pub(crate) const SELF_HEALING_TIME: Duration = Duration::from_secs(40);
 pub(crate) const ADVICE_ROUNDS_MAX: usize = 3;
 /// Maximum number of processes that faults may kill in one run, because killed processes leak their memory.
 pub(crate) const KILLS_MAX: u32 = 15;
+/// How long a sick node stays sick: long enough to exceed [`WRITE_GAP_MAX`] after the log has filled.
+pub(crate) const SICKNESS_TIME: Duration = Duration::from_secs(50);
+/// How long a node is cut off, so that it needs a snapshot if the log's budget is small.
+pub(crate) const LAG_TIME: Duration = Duration::from_secs(8);
+/// The number and size of the twins that are rewritten while a node is sick, and the pause between two writes. Their
+/// snapshot exceeds a small flow-control window, and the writes fill a small log within seconds.
+pub(crate) const BULK_TWINS: usize = 40;
+pub(crate) const BULK_TWIN_BYTES: usize = 12 * 1024;
+pub(crate) const BULK_PAUSE: Duration = Duration::from_millis(75);
+/// Longest time without an acknowledged write while one node is sick. A leader needs 10 s to notice that its disk hangs,
+/// and a client waits up to 10 s for the response to a request that is stuck there.
+pub(crate) const WRITE_GAP_MAX: Duration = Duration::from_secs(25);
+/// Largest state file of a healthy node, whose data takes about 1 MiB. The file grows by doubling.
+pub(crate) const STATE_FILE_BYTES_MAX: u64 = 12 << 20;
 /// Maximum number of backups that a run restores. Each needs its own node.
 pub(crate) const BACKUPS_MAX: usize = 2;
 

@@ -8,6 +8,7 @@ use twin_workloads::escalations::delivery::SPEEDUP;
 use twin_workloads::pick;
 
 use crate::faults::Fault;
+use crate::knobs::Knobs;
 use crate::limits::{CONTROLLER_SPEEDUP, FAULT_SECONDS, IMPATIENT_ONE_IN};
 use crate::workloads::Workload;
 
@@ -22,8 +23,8 @@ pub struct Plan {
     pub stores: usize,
     /// The number of CPUs per node.
     pub cpus: usize,
-    /// Whether nodes have so little memory that they evict twins and refuse requests.
-    pub small_budgets: bool,
+    /// The limits that are lower than usual.
+    pub knobs: Knobs,
     /// The number of additional counter devices in the first store. They have no rules.
     pub labels: usize,
     /// Whether each store has a second gateway, with both gateways sharing one uplink.
@@ -65,7 +66,7 @@ impl Default for Plan {
             cells: 1,
             stores: 1,
             cpus: 1,
-            small_budgets: false,
+            knobs: Knobs::default(),
             labels: 0,
             shared_uplink: false,
             controller_speedup: 1,
@@ -114,7 +115,7 @@ impl Plan {
             cells: random_range(1..=nodes.min(3)),
             stores: random_range(1..=4),
             cpus: pick(&[1, 1, 2]),
-            small_budgets: random_bool(0.3),
+            knobs: Knobs::random(),
             shared_uplink: random_bool(0.3),
             workloads,
             faults,
@@ -149,8 +150,8 @@ pub(crate) fn names(values: &[impl ValueEnum]) -> String {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, cells, stores, cpus, small_budgets, shared_uplink, .. } = self;
-        write!(f, "nodes={nodes} cells={cells} stores={stores} cpus={cpus} small_budgets={small_budgets} ")?;
+        let Self { nodes, cells, stores, cpus, knobs, shared_uplink, .. } = self;
+        write!(f, "nodes={nodes} cells={cells} stores={stores} cpus={cpus} {knobs:?} ")?;
         write!(f, "shared_uplink={shared_uplink} workloads={}", names(&self.workloads))
     }
 }

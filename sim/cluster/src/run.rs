@@ -38,6 +38,7 @@ pub fn scenario(plan: Plan, script: impl FnOnce(&'static World) + Send + 'static
         on_event,
     });
     logging::start();
+    plan.knobs.set();
     // Tokio's first runtime creates a global socket for signals, which must not belong to a process that can be killed.
     drop(tokio::runtime::Runtime::new());
     report().plan = plan.to_string();

@@ -71,6 +71,8 @@ pub enum Fault {
     /// The operator adds, removes and replaces nodes and cells without waiting for earlier commands to finish. A run
     /// with this fault has no workloads.
     Impatience,
+    /// After the other faults have ended, one node stays sick for a long time, under a heavy load of writes.
+    Sickness,
 }
 
 impl Fault {
@@ -108,6 +110,8 @@ impl Fault {
             Self::Balance => operator::balance,
             Self::RefusedEntry => machines::refused_entry,
             Self::Impatience => impatience::impatience,
+            // Overlaps no other fault: see `inject_randomly`.
+            Self::Sickness => return,
         };
         inject(injection);
     }

@@ -11,7 +11,7 @@ use twin_sim_kernel::{Host, now};
 use twin_workloads::ledger::{Deadline, note, report, set_deadline};
 use twin_workloads::{join_all, pick};
 
-use super::Fault;
+use super::{Fault, Sickness};
 use crate::limits::{AIM_TIMEOUT, AIMED_ONE_IN, FAULT_DURATION_MAX, FAULT_PAUSE_MAX, KILLS_MAX, LONG_FAULT_ONE_IN};
 use crate::plan::name;
 use crate::run::expect_progress;
@@ -46,6 +46,16 @@ pub(super) struct Injection {
 }
 
 impl Injection {
+    /// Prepares a fault that is not part of the random schedule.
+    pub(super) fn alone(world: &'static World, target: &'static Machine, fault: Fault, duration: Duration) -> Self {
+        Self { world, shared: Box::leak(Box::default()), target, fault, duration }
+    }
+
+    /// Injects the fault, and returns when it has ended.
+    pub(super) fn run(self) {
+        self.fault.inject(&self);
+    }
+
     /// Counts and logs the fault. A fault that does not apply to this world returns without calling this method.
     pub(super) fn begin(&self, detail: impl Display) {
         let name = name(&self.fault);
@@ -98,12 +108,16 @@ pub(crate) fn inject_randomly(world: &'static World) {
         let duration = random_range(Duration::ZERO..longest).min(end.saturating_sub(now()));
 
         let injection = Injection { world, shared, target: choose_target(world, aimed), fault, duration };
-        running.push(std::thread::spawn(move || fault.inject(&injection)));
+        running.push(std::thread::spawn(move || injection.run()));
     }
 
     // From here on only the operator's unfinished actions remain, and they must complete within the progress deadline.
     expect_progress();
     join_all(running);
+
+    if world.plan.faults.contains(&Fault::Sickness) && world.nodes.len() >= 3 && !world.plan.is_impatient() {
+        Sickness::random(world).inject(world);
+    }
 }
 
 /// Waits for the next rare event, and returns its host. Returns `None` if no event occurs within `AIM_TIMEOUT`.

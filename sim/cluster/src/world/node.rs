@@ -125,14 +125,7 @@ fn options(
     options.cluster.node_name = Some(machine.name().to_owned());
     options.cluster.zone = (plan.zone_of)(machine.name()).map(str::parse).transpose()?;
     options.cluster.controller_speedup = plan.controller_speedup;
-
-    if plan.small_budgets {
-        // Enough memory for about 50 grains, and for about 50 packed twins as long as few rows are dirty.
-        options.set_memory(314 << 10);
-        options.state_cache_bytes = 256 << 10;
-        options.dirty_bytes_max = 256 << 10;
-        options.cluster.admitted_bytes_max = 256 << 10;
-    }
+    plan.knobs.apply_to(&mut options);
 
     options.cluster.planted = match plan.bug {
         #[cfg(debug_assertions)]

@@ -4,13 +4,6 @@
 #[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
 mod simulated;
 
-#[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
-#[path = "simulated/passed_ids.rs"]
-mod passed_ids;
-#[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
-#[path = "simulated/posted_messages.rs"]
-mod posted_messages;
-
 #[cfg(not(all(target_env = "gnu", target_pointer_width = "64")))]
 #[test]
 fn simulations_are_skipped() {

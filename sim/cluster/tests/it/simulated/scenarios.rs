@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
-use twin_sim_cluster::{Fault, Plan, Workload, run, scenario, start_agent};
+use twin_sim_cluster::{Fault, Knobs, Plan, Workload, run, scenario, start_agent};
 use twin_sim_kernel::{Disk, DiskState, Link};
 use twin_workloads::ledger::{Deadline, report, retry, set_deadline};
 
@@ -175,7 +175,7 @@ fn a_fleet_ten_times_larger_than_the_memory_loses_no_report() {
     let workloads = vec![Workload::Counters, Workload::Transfers];
     run(Plan {
         cells: 2,
-        small_budgets: true,
+        knobs: Knobs { memory_kib: Some(256), admitted_kib: Some(256), ..Knobs::default() },
         labels: 500,
         workloads,
         faults: Plan::random().faults,
