@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-pub use twin_transports::limits::{
-    HTTP_PROXY_HEADERS_MAX, HTTP_PROXY_RESPONSE_BYTES_MAX, HTTP_PROXY_URL_BYTES_MAX, NODE_ADDRESS_BYTES_MAX,
-};
+pub use twin_transports::limits::NODE_ADDRESS_BYTES_MAX;
 
 /// Bytes preallocated at the beginning of the outbox file, so that the gateway has the dozen pages that it needs to
 /// start even on a full disk. redb's initial file is larger, but sparse.
