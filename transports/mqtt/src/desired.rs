@@ -60,8 +60,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         let qos_pid = if qos == QoS::Level0 { QosPid::Level0 } else { QosPid::Level1(self.unconfirmed.add(version)) };
         self.known = version;
         let retain = is_first && self.login.dialect == TopicDialect::Plain;
-        let may_redeliver = std::mem::take(&mut self.may_redeliver) && qos != QoS::Level0;
-        let dup = may_redeliver && self.last_unacked.get(&self.login.device) == Some(version);
+        let dup = self.redelivery.take() == Some(version) && qos != QoS::Level0;
         let bytes = payload.len();
         let is_sent = self.wire.publish_with(qos_pid, PublishFlags { retain, dup }, &topic, payload).await?;
 

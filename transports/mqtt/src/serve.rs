@@ -226,6 +226,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let mut session = DeviceSession::new(wire, commands, login, self.options.clock.clone(), delivered, stored);
         session.refused_wills = Arc::clone(&self.refused_wills);
         session.last_unacked = Arc::clone(&self.last_unacked);
+        session.redelivery = self.last_unacked.get(&session.login.device).filter(|_| session.is_resumed);
 
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {

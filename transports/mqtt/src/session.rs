@@ -57,8 +57,8 @@ pub(crate) struct DeviceSession<S, B> {
     pub(crate) first_skipped_patch: Option<Version>,
     pub(crate) unconfirmed: UnackedPublishes,
     pub(crate) last_unacked: Arc<LastUnacked>,
-    /// Whether the next change may be a redelivery, which only the first change of a resumed session can be.
-    pub(crate) may_redeliver: bool,
+    /// The change that a resumed session has left unacknowledged. Only the session's first change can redeliver it.
+    pub(crate) redelivery: Option<Version>,
     pub(crate) unacked_qos0: Option<UnackedDesiredChange>,
     /// Set while handling a SUBSCRIBE in which the client asks not to receive the current `desired`.
     skips_current: bool,
@@ -104,7 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             first_skipped_patch: None,
             unconfirmed: UnackedPublishes::default(),
             last_unacked: Arc::default(),
-            may_redeliver: session.is_some(),
+            redelivery: None,
             unacked_qos0: None,
             skips_current: false,
             has_stored_will: false,

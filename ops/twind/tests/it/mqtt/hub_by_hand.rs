@@ -294,7 +294,8 @@ fn no_way_of_registering_a_deleted_device_again_readmits_its_key() {
     let office = Office::new(&node);
     let certificate = Certificate::new(dir.path(), "thing");
     let bulk = |id: &str| office.ask("POST /devices", "", &json!([{ "id": id, "importMode": "create" }]).to_string());
-    let ways: [(&str, &dyn Fn(&str)); 4] = [
+    type Register<'a> = &'a dyn Fn(&str);
+    let ways: [(&str, Register<'_>); 4] = [
         ("plain", &|id| drop(node.register(id))),
         ("azure", &|id| drop(office.register_device(id, json!({})))),
         ("bulk", &|id| assert_eq!(bulk(id).0, 200)),

@@ -1,7 +1,7 @@
 //! Refusals of posted messages.
 
 use serde_json::json;
-use twin_sim_cluster::{Plan, scenario};
+use twin_sim_cluster::{Machine, Plan, scenario};
 use twin_sim_kernel::{Disk, DiskState};
 
 #[twin_sim_kernel::test]
@@ -24,10 +24,10 @@ fn posted_messages_are_refused_as_busy_while_the_leader_is_there() {
         set_disks(DiskState::Healthy);
 
         let standbys = || (0..3).filter(|node| *node != leader).map(|node| world.node(node));
-        standbys().for_each(|node| node.kill());
+        standbys().for_each(Machine::kill);
         let refused = post().unwrap_err();
         assert!(refused.is("unavailable") && refused.to_string().contains("no leader"), "{refused:?}");
-        standbys().for_each(|node| node.restart());
+        standbys().for_each(Machine::restart);
     });
 }
 
