@@ -20,7 +20,7 @@ use crate::node_process::NodeSpec;
 use crate::output::say;
 use crate::scratch::ScratchDirectory;
 
-const RULES: Rules = Rules { count: 48, scale: 20 };
+const RULES: Rules = Rules { count: 48, scale: 20, may_overflow: false };
 /// Maximum pause between the resumption of acks and the next fault, unless `--seconds` is given.
 const PAUSE_MS_MAX: u64 = 300;
 /// Maximum pause before a fault when a single node runs with a planted bug. The bug is detectable only if the fault

@@ -40,7 +40,7 @@ impl Knobs {
             purge_entries: pick(&[None, Some(10), Some(100)]),
             window_kib: pick(&[None, Some(32), Some(128)]),
             mailbox_kib: pick(&[None, Some(1), Some(8)]),
-            sink_queue_kib: pick(&[None, Some(16), Some(128)]),
+            sink_queue_kib: pick(&[None, None, Some(2), Some(16)]),
             admitted_kib: pick(&[None, Some(128), Some(256)]),
             memory_kib: pick(&[None, None, Some(256), Some(1024)]),
         }

@@ -33,6 +33,7 @@ pub(crate) const LOGGED_EVENTS: &[(&str, &str)] = &[
     ("node responds over TCP but not over QUIC", "fallback to TCP"),
     ("gateway is now the proxy", "uplink claimed"),
     ("failed to deliver to the sink", "sink delivery retried"),
+    ("dropping items of the sink", "sink queue overflowed"),
     ("bulk change paused", "change halted"),
 ];
 

@@ -1,7 +1,8 @@
 //! Alarm rules for devices that report an increasing counter, and a webhook that receives their alarms and events.
 //!
 //! Each rule's alarm is open while the counter is within the rule's window, so a device's final counter determines
-//! exactly which messages are expected. **Each message arrives in order, and a duplicate has the same id.**
+//! exactly which messages are expected. **Each message arrives in order, and a duplicate has the same id.** If the
+//! sink's queue overflows, messages may be missing, but the receiver must be told of the gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +32,8 @@ pub struct Rules {
     /// Scales the rules' windows; must be at least 2. Rule k's alarm opens at the counter value `scale` × k², so that
     /// alarms open and clear throughout a long run.
     pub scale: u64,
+    /// Whether the sink's queue is so small that it may drop messages.
+    pub may_overflow: bool,
 }
 
 impl Rules {
@@ -93,13 +96,13 @@ pub fn start(
         let findings = poll(|| {
             // A failing sink backs off. Resume it, as an operator would after repairing the receiver.
             drop(office.attempt("POST", "sinks/webhook/resume", Value::Null));
-            let findings = compare(office, devices, rules, first_deliveries(webhook));
+            let findings = compare(office, devices, rules, webhook);
             if findings.is_empty() { Ok(()) } else { Err(findings) }
         });
         let findings = findings.err().unwrap_or_default();
         check_count(DELIVERED, findings.len() as u64, || findings[0].clone());
 
-        await_empty_queues(office);
+        await_empty_queues(office, rules);
         let messages: usize = first_deliveries(webhook).values().map(|own| own.alarms.len() + own.events.len()).sum();
         tally(MESSAGES, messages as u64);
         let all = received(webhook);
@@ -112,7 +115,19 @@ pub(crate) fn received(webhook: &Receiver) -> Vec<Value> {
     webhook.received().iter().map(|request| serde_json::from_str(&request.body).expect("a message is JSON")).collect()
 }
 
-/// Returns the deduplicated messages by twin. A message without a twin, such as a gap notice, is keyed by its own text.
+/// Whether the receiver was told that a full queue has dropped messages.
+pub(crate) fn has_gap(webhook: &Receiver) -> bool {
+    received(webhook).iter().any(|message| message["type"] == "gap")
+}
+
+/// Whether `all` contains the items of `part`, in the same order.
+pub(crate) fn is_part_of(part: &[String], all: &[impl AsRef<str>]) -> bool {
+    let mut all = all.iter();
+    part.iter().all(|item| all.any(|other| other.as_ref() == item))
+}
+
+/// Returns the deduplicated messages by twin, without gap notices. Another message without a twin is keyed by its own
+/// text.
 fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
     let mut ids = BTreeSet::new();
     let mut by_twin = BTreeMap::<String, Deliveries>::new();
@@ -121,7 +136,7 @@ fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
         let is_of_site = message["deviceId"].is_null() && message["data"]["source"] == "system";
         let is_escalating =
             message["data"]["name"].as_str().is_some_and(|name| name.starts_with(crate::escalations::PREFIX));
-        if !is_of_site && !is_escalating && ids.insert(text(&message["id"]).to_owned()) {
+        if !is_of_site && !is_escalating && message["type"] != "gap" && ids.insert(text(&message["id"]).to_owned()) {
             let own = by_twin
                 .entry(message["deviceId"].as_str().map_or_else(|| message.to_string(), str::to_owned))
                 .or_default();
@@ -137,20 +152,19 @@ fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
 }
 
 /// Returns a description of each twin whose delivered messages differ from the expected messages.
-fn compare(
-    office: &Office,
-    devices: &[&Device],
-    rules: Rules,
-    mut by_twin: BTreeMap<String, Deliveries>,
-) -> Vec<String> {
+fn compare(office: &Office, devices: &[&Device], rules: Rules, webhook: &Receiver) -> Vec<String> {
+    let mut by_twin = first_deliveries(webhook);
+    let may_lack = rules.may_overflow && has_gap(webhook);
+
     let mut findings = Vec::new();
     for device in devices {
         let counter = await_reports(office, device).counter;
         let own = by_twin.remove(&device.id).unwrap_or_default();
         let promised = device.promised_events.lock().clone();
-        let has_events =
-            own.events.is_sorted_by(|a, b| a < b) && promised.iter().all(|event| own.events.contains(event));
-        if !has_events || own.alarms != rules.due(counter) {
+        let due = rules.due(counter);
+        let is_in_order = own.events.is_sorted_by(|a, b| a < b) && is_part_of(&own.alarms, &due);
+        let is_complete = own.alarms == due && promised.iter().all(|event| own.events.contains(event));
+        if !(is_in_order && (is_complete || may_lack)) {
             findings.push(format!("{} with the counter {counter} and the events {promised:?}: {own:?}", device.id));
         }
     }
@@ -158,11 +172,11 @@ fn compare(
     findings
 }
 
-fn await_empty_queues(office: &Office) {
+fn await_empty_queues(office: &Office, rules: Rules) {
     settle("no sink's queue remains", || {
         let sink = office.get("sinks/webhook");
         let mut queues = sink["cells"].as_object().expect("a sink has cells").values().map(|cell| &cell["queue"]);
-        ensure!(queues.all(|queue| queue["items"] == 0 && queue["dropped"] == 0), "{sink}");
+        ensure!(queues.all(|queue| queue["items"] == 0 && (rules.may_overflow || queue["dropped"] == 0)), "{sink}");
         Ok(())
     });
 }

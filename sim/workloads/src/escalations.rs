@@ -14,7 +14,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use twin_wires::receiver::Receiver;
 
-use crate::alarms::received;
+use crate::alarms::{has_gap, is_part_of, received};
 use crate::counters::await_reports;
 use crate::device::Device;
 use crate::json::text;
@@ -65,7 +65,12 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
                     } else {
                         due.extend(["repeated"; STEPS.len()]);
                     }
-                    ensure!(changes == due, "{PREFIX}{start} of {}: {changes:?}", device.id);
+                    // The law of `alarms` decides whether a gap is allowed.
+                    ensure!(
+                        changes == due || has_gap(webhook) && is_part_of(&changes, &due),
+                        "{PREFIX}{start} of {}: {changes:?}",
+                        device.id
+                    );
                     Ok(())
                 });
                 tally("escalation steps", steps as u64);

@@ -122,7 +122,8 @@ fn start_counters(world: &'static World) {
     }
 
     let all: &'static [&Device] = gateways.iter().flat_map(|(_, _, devices)| *devices).collect::<Vec<_>>().leak();
-    alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4 }, &world.webhook);
+    let may_overflow = world.plan.knobs.sink_queue_kib.is_some();
+    alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4, may_overflow }, &world.webhook);
     escalations::start(testbed, "counter-", all, &world.webhook);
     if !world.plan.workloads.contains(&Workload::Coverage) {
         escalations::delivery::start(testbed, &world.routes);
