@@ -21,9 +21,8 @@ pub const LONG_TURN_BYTES_SQUARED: usize = 4 << 20;
 pub const READING_COST_BYTES: usize = 1024;
 /// Number of slow lanes per cell. Each uses at most one thread, and sites seldom share a lane.
 pub const SLOW_LANES: usize = 64;
-/// Maximum number of twins in a transaction that runs on its caller's thread. For more twins, the switch to a blocking
-/// thread costs little beside their turns.
-pub const TRANSACTION_INLINE_TWINS_MAX: usize = 4;
+/// Longest time that an activator waits for a locked grain: enough for a batch of ordinary turns.
+pub const GRAIN_LOCK_WAIT_MAX: Duration = Duration::from_millis(1);
 /// Maximum number of cells in a cluster. Earlier releases read at most this many cell rows.
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Maximum length of a cell's name, in bytes.

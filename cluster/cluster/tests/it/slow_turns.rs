@@ -179,3 +179,21 @@ async fn a_transaction_of_slow_turns_delays_no_other_site() {
     let load = tokio::spawn(async move { drop(cell.transact(commands, 0, None).await.unwrap()) });
     write_beside(&world, load).await;
 }
+
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 1)]
+async fn commands_that_wait_for_a_slow_transaction_delay_no_other_site() {
+    let (world, turns) = start(32).await;
+    let cell = world.cluster.clone();
+    let commands: BTreeMap<_, _> = (0..32).map(|number| (slow_twin(number), request(0, 10))).collect();
+
+    let load = tokio::spawn(async move {
+        let behind = async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            cell.call(&slow_twin(0), request(1, 1), 0).await
+        };
+        let (transaction, command) = tokio::join!(cell.transact(commands, 0, None), behind);
+        assert!(transaction.is_ok() && command.is_ok());
+    });
+    write_beside(&world, load).await;
+    assert_eq!(turns.0.lock().last(), Some(&(slow_twin(0), 1)));
+}

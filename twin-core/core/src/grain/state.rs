@@ -72,6 +72,11 @@ impl Grain {
         self.0.lock_arc()
     }
 
+    /// Like [`Self::lock`], but gives up after `timeout`.
+    pub fn lock_within(&self, timeout: std::time::Duration) -> Option<GrainGuard> {
+        self.0.try_lock_arc_for(timeout)
+    }
+
     /// Locks the grain, and installs the twin that was loaded from storage.
     ///
     /// Closes the method calls that were open when the twin was last active. No caller waits for them on this grain and

@@ -27,7 +27,7 @@ use super::activation_queue::{ActivationQueue, GrainLoadJob};
 use super::loader::load_packed;
 use super::owner::GrainOwner;
 use super::slow_turns::{TurnMeter, is_long};
-use crate::limits::SLOW_LANES;
+use crate::limits::{GRAIN_LOCK_WAIT_MAX, SLOW_LANES};
 
 /// A grain with queued commands.
 pub(super) struct PendingGrain {
@@ -96,12 +96,28 @@ impl<O: GrainOwner> ActivationWorker<O> {
 
     /// Runs the queued commands of the grains that are loaded, and queues the other grains for loading.
     fn run(mut self) {
-        let (warm, cold) = std::mem::take(&mut self.grains).into_iter().partition(|pending| pending.grain.is_loaded());
-        self.grains = warm;
+        let mut cold = Vec::new();
+        for pending in std::mem::take(&mut self.grains) {
+            match pending.grain.lock_within(GRAIN_LOCK_WAIT_MAX).map(|grain| grain.twin().is_some()) {
+                Some(true) => self.grains.push(pending),
+                Some(false) => cold.push(pending),
+                None => self.requeue_once_unlocked(pending),
+            }
+        }
+
         self.queue.push_cold(&self.owner, cold);
         if !self.grains.is_empty() {
             self.run_queued(Vec::new(), false);
         }
+    }
+
+    /// Waits for a locked grain on a thread that no other site needs, since a slow transaction may hold it for seconds.
+    fn requeue_once_unlocked(&self, pending: PendingGrain) {
+        let mut worker = Self::new(Arc::clone(&self.owner), vec![pending], Arc::clone(&self.queue));
+        tokio::task::spawn_blocking(move || {
+            drop(worker.grains[0].grain.lock());
+            worker.queue.push(Arc::clone(&worker.owner), std::mem::take(&mut worker.grains));
+        });
     }
 
     /// Loads the twins and runs their queued commands. Does blocking I/O.

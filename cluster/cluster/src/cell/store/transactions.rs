@@ -19,9 +19,7 @@ use twin_core::trace::{Span, SpanKind};
 
 use super::cell::CellStore;
 use super::leadership::CellLeadership;
-use crate::limits::{
-    GRAIN_POLL_INTERVAL, RETRY_BUSY_MS, TRANSACTION_INLINE_TWINS_MAX, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX,
-};
+use crate::limits::{GRAIN_POLL_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
 use crate::run_blocking;
 
 /// A transaction that has not run yet.
@@ -82,11 +80,8 @@ impl CellStore {
         let mut load_refusal = None;
 
         loop {
-            let blocked = if transaction.commands.len() <= TRANSACTION_INLINE_TWINS_MAX {
-                transaction.try_run()
-            } else {
-                run_blocking(move || Ok(transaction.try_run())).await?
-            };
+            // A transaction's turns cannot be put off one by one, so they never run on a shared thread.
+            let blocked = run_blocking(move || Ok(transaction.try_run())).await?;
             let Some((returned, unloaded)) = blocked else { break };
             transaction = returned;
 
