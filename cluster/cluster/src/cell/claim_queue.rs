@@ -8,6 +8,7 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 
+use super::claims::creation_site;
 use crate::limits::{CLAIMS_AT_ONCE_MAX, CLAIMS_WAITING_MAX, RETRY_BUSY_MS};
 
 /// A command with its admission size and reply handle, not yet passed to its grain.
@@ -26,7 +27,10 @@ pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
 
 #[derive(Default)]
 struct ClaimQueueState {
-    given: HashMap<TwinId, VecDeque<SubmittedCommand>>,
+    /// Each twin's commands, with the round in which each was queued.
+    given: HashMap<TwinId, VecDeque<(u64, SubmittedCommand)>>,
+    /// The number of batches of ids that have been taken to be claimed.
+    round: u64,
     count: usize,
     /// The claims that have not been requested yet.
     wanted: Vec<(TwinId, SiteId)>,
@@ -42,6 +46,7 @@ impl ClaimQueue {
         if state.count == 0 {
             return Some(given);
         }
+        let round = state.round;
         let is_full = state.count >= CLAIMS_WAITING_MAX;
         let Some(others) = state.given.get_mut(twin) else { return Some(given) };
         if is_full {
@@ -49,7 +54,7 @@ impl ClaimQueue {
             refuse_as_busy(given);
             return None;
         }
-        others.push_back(given);
+        others.push_back((round, given));
         state.count += 1;
         None
     }
@@ -64,8 +69,9 @@ impl ClaimQueue {
             return false;
         }
         state.count += 1;
+        let round = state.round;
         let others = state.given.entry(twin.clone()).or_default();
-        others.push_back(given);
+        others.push_back((round, given));
         if others.len() == 1 {
             state.wanted.push((twin.clone(), site));
         }
@@ -75,7 +81,11 @@ impl ClaimQueue {
     /// Whether the twin's first queued command may create the twin for a caller who is limited to one site.
     pub(crate) fn is_for_one_site(&self, twin: &TwinId) -> bool {
         let state = self.0.lock();
-        state.given.get(twin).and_then(VecDeque::front).is_some_and(|given| given.command.creates_for_site().is_some())
+        state
+            .given
+            .get(twin)
+            .and_then(VecDeque::front)
+            .is_some_and(|(_, given)| given.command.creates_for_site().is_some())
     }
 
     /// Takes the next batch of ids to claim. Returns `None` if no ids remain; the task that requests claims must then
@@ -84,14 +94,27 @@ impl ClaimQueue {
         let mut state = self.0.lock();
         let count = state.wanted.len().min(CLAIMS_AT_ONCE_MAX);
         state.is_requesting = count > 0;
+        state.round += 1;
         (count > 0).then(|| state.wanted.drain(..count).collect())
     }
 
     /// Takes the next command of a twin whose claim was granted or refused. After `None`, the twin's new commands are
     /// no longer queued.
-    pub(crate) fn take(&self, twin: &TwinId) -> Option<SubmittedCommand> {
-        let mut state = self.0.lock();
-        let given = state.given.get_mut(twin)?.pop_front();
+    ///
+    /// **Invariant:** a refusal is given only to commands that arrived before the claim was requested. The other site's
+    /// twin may have been deleted since, so a later command stays queued, and its claim is requested again.
+    pub(crate) fn take(&self, twin: &TwinId, is_refused: bool) -> Option<SubmittedCommand> {
+        let state = &mut *self.0.lock();
+        let queue = state.given.get_mut(twin)?;
+
+        let late = queue.front().filter(|(round, _)| is_refused && *round == state.round);
+        if let Some(site) = late.and_then(|(_, given)| creation_site(&given.command)) {
+            state.wanted.retain(|(other, _)| other != twin);
+            state.wanted.push((twin.clone(), site));
+            return None;
+        }
+
+        let given = queue.pop_front().map(|(_, given)| given);
         if given.is_some() {
             state.count -= 1;
         } else {
@@ -127,5 +150,25 @@ mod tests {
             assert!(queue.queue_if_twin_waits(&twin, command()).is_none());
         }
         assert!(matches!(answered.try_iter().collect::<Vec<_>>()[..], [Err(Refusal::Busy { .. })]));
+    }
+
+    #[test]
+    fn a_command_gets_no_refusal_that_was_requested_before_it_arrived() {
+        let put = || {
+            let empty = twin_core::value::Value::empty_object;
+            let precondition = twin_core::command::Precondition::None;
+            let command = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition };
+            SubmittedCommand { command, bytes: 0, reply: ReplyHandle::once(drop), urgent: false }
+        };
+        let queue = ClaimQueue::default();
+        let twin = TwinId::new("new").unwrap();
+
+        queue.wait(&twin, SiteId::default_site(), put());
+        let wanted = queue.next_wanted();
+        queue.queue_if_twin_waits(&twin, put());
+        assert!(queue.take(&twin, true).is_some() && queue.take(&twin, true).is_none());
+
+        assert_eq!(queue.next_wanted(), wanted);
+        assert!(queue.take(&twin, true).is_some());
     }
 }

@@ -46,7 +46,7 @@ use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
 pub(crate) type IdsBeingGranted = RecursiveRwLock<HashSet<TwinId>>;
 
 /// The site in which a command may create its twin; `None` if it cannot create one.
-fn creation_site(command: &TwinCommand) -> Option<SiteId> {
+pub(super) fn creation_site(command: &TwinCommand) -> Option<SiteId> {
     match command.bare() {
         TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
             Some(site.clone().unwrap_or_else(SiteId::default_site))
@@ -248,7 +248,7 @@ impl CellHandle {
         let still_leads = || lead.is_some() && self.lead_epoch() == lead;
         while let Some(mut wanted) = waiting.next_wanted() {
             for (twin, why) in take_unclaimable(self, &mut wanted).await {
-                while let Some(submitted) = waiting.take(&twin) {
+                while let Some(submitted) = waiting.take(&twin, true) {
                     if may_create_twin(&submitted.command) {
                         submitted.reply.send(Err(why.refusal(&twin, &submitted.command)));
                     } else {
@@ -287,7 +287,7 @@ impl CellHandle {
                 Err(refusal) => vec![Err(refusal); wanted.len()],
             };
             for ((twin, _), claimed) in wanted.iter().zip(answered) {
-                while let Some(submitted) = waiting.take(twin) {
+                while let Some(submitted) = waiting.take(twin, claimed.is_err()) {
                     match &claimed {
                         _ if !may_create_twin(&submitted.command) => self.submit_to_grain(twin, submitted),
                         Err(refusal) => submitted.reply.send(Err(refusal.clone())),
