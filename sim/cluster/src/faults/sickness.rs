@@ -14,7 +14,7 @@ use twin_workloads::pick;
 use super::Fault;
 use super::schedule::Injection;
 use crate::limits::{
-    BULK_PAUSE, BULK_TWIN_BYTES, BULK_TWINS, LAG_TIME, SICKNESS_TIME, STATE_FILE_BYTES_MAX, WRITE_GAP_MAX,
+    BULK_PAUSE, BULK_TWIN_BYTES, BULK_TWINS, LAG_TIME, SICKNESS_TIME, STATE_GROWTH_BYTES_MAX, WRITE_GAP_MAX,
 };
 use crate::run::expect_progress;
 use crate::world::World;
@@ -58,6 +58,7 @@ impl Sickness {
         set_deadline(Deadline::Never);
 
         let healthy: Vec<usize> = (0..world.nodes.len()).filter(|node| *node != self.node).collect();
+        let bytes_before = healthy.iter().map(|node| state_bytes(world, *node)).max().unwrap_or_default();
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for store in 0..world.testbed.stores.len() {
@@ -82,7 +83,10 @@ impl Sickness {
         });
 
         for node in healthy {
-            check_files(world, node);
+            let bytes = state_bytes(world, node);
+            check(FILES_STAY_SMALL, bytes <= 2 * bytes_before + STATE_GROWTH_BYTES_MAX, || {
+                format!("state.redb of {} has grown from {bytes_before} to {bytes} bytes", world.node(node).name())
+            });
         }
         expect_progress();
     }
@@ -116,11 +120,7 @@ fn write_until(world: &World, store: usize, healthy: &[usize], is_over: &AtomicB
     }
 }
 
-/// Checks the state file. The log needs no check, since a log at its budget stops the writes.
-fn check_files(world: &World, node: usize) {
-    let machine = world.node(node);
-    let bytes = std::fs::metadata(machine.folder().join("state.redb")).expect("a node has its files").len();
-    check(FILES_STAY_SMALL, bytes <= STATE_FILE_BYTES_MAX, || {
-        format!("state.redb of {} has {bytes} bytes", machine.name())
-    });
+/// The size of a node's state file. The log needs no check, since a log at its budget stops the writes.
+fn state_bytes(world: &World, node: usize) -> u64 {
+    std::fs::metadata(world.node(node).folder().join("state.redb")).expect("a node has its files").len()
 }
