@@ -40,13 +40,12 @@ impl CellHandle {
 
     /// Refuses if the id of a twin that this cell lacks has passed to another cell, where the twin may exist.
     ///
-    /// An id passes on only after this cell has voided its claim or deleted the claim's site. Only then is a current
-    /// registry needed.
+    /// A cell voids its claim before the id passes on, so only a void claim needs a current registry.
     ///
     /// **Invariant:** a caller that is not limited to a site gets [`Refusal::NotFound`] only after this check.
     pub(super) async fn confirm_missing(&self, twin: &TwinId) -> Result<(), Refusal> {
         let Some(claim) = self.node.registry.claim(twin)? else { return Ok(()) };
-        if self.store.by_claim(twin, claim.number, || ()).is_none() || self.directory.placed(&claim.site)?.is_none() {
+        if self.store.by_claim(twin, claim.number, || ()).is_none() {
             Box::pin(Nodes(&self.feature_context()).catch_up_registry()).await?;
         }
         self.check_claim(twin, &mut TwinCommand::Read)

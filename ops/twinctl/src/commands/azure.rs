@@ -45,8 +45,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             }
             if key_replaced {
                 eprintln!(
-                    "a deleted device had the id {id}, so this device has a new random key; to use the id's derived key \
-                     instead, repeat the command with `--derived-key`"
+                    "a deleted twin had the id {id}, so this device has a new random key; `--derived-key` would restore the \
+                     id's derived key, with which the deleted device could sign in again"
                 );
             }
 

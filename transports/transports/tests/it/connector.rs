@@ -28,7 +28,7 @@ async fn connect(ports: &[u16]) -> io::Result<(u16, Duration)> {
         }
         Ok((address.port(), begun.elapsed()))
     };
-    connect_any(addresses.as_slice(), attempt).await
+    tokio::time::timeout(10 * SLOW_TIME, connect_any(addresses.as_slice(), attempt)).await?
 }
 
 #[tokio::test(start_paused = true)]

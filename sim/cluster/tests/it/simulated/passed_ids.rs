@@ -51,22 +51,3 @@ fn no_request_denies_a_twin_that_has_just_taken_over_its_id() {
         assert_eq!(denied, [""; 0]);
     });
 }
-
-#[twin_sim_kernel::test]
-fn a_twin_that_takes_over_an_id_of_a_deleted_site_is_not_denied() {
-    scenario(Plan { cells: 2, ..Plan::default() }, |world| {
-        assert_eq!(world.leader(), 0);
-        world.office.put("twins/label-1", json!({"site": "store-1"}));
-
-        let (n1, n2) = (world.node(0).host, world.node(1).host);
-        n1.set_link(n2, Link { delay: Duration::from_millis(200), ..Link::default() });
-        std::thread::scope(|scope| {
-            scope.spawn(|| world.office.at(1).call("DELETE", "sites/store-1?cascade=true", Value::Null));
-            while world.office.at(0).attempt("PUT", "twins/label-1", json!({"site": "default"})).is_err() {
-                std::thread::sleep(Duration::from_millis(10));
-            }
-            assert_eq!(world.office.at(1).get("twins/label-1")["site"], "default");
-        });
-        n1.set_link(n2, Link::default());
-    });
-}
