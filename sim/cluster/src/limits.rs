@@ -52,8 +52,8 @@ pub(crate) const LAG_TIME: Duration = Duration::from_secs(8);
 pub(crate) const BULK_TWINS: usize = 40;
 pub(crate) const BULK_TWIN_BYTES: usize = 12 * 1024;
 pub(crate) const BULK_PAUSE: Duration = Duration::from_millis(75);
-/// Longest time without an acknowledged write while one node is sick. A leader needs 10 s to notice that its disk hangs,
-/// and a client waits up to 10 s for the response to a request that is stuck there.
+/// Longest time without an acknowledged write while one node is sick. A leader needs 10 s to notice that its disk
+/// hangs, and a client waits up to 10 s for the response to a request that is stuck there.
 pub(crate) const WRITE_GAP_MAX: Duration = Duration::from_secs(25);
 /// Bytes by which a healthy node's state file may exceed twice its earlier size, since it grows by doubling. They hold
 /// the pages that are replaced during the 10 s until a stalled snapshot is given up.

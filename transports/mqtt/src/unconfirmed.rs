@@ -72,8 +72,8 @@ impl UnackedPublishes {
 
 /// For each device, the last version of `desired` that this node has sent with QoS 1, while it is unacknowledged.
 ///
-/// Only used to set the DUP flag. Losing an entry merely omits the flag, whereas a flag on a first delivery could make a
-/// device discard the change.
+/// Only used to set the DUP flag. Losing an entry merely omits the flag, whereas a flag on a first delivery could make
+/// a device discard the change.
 #[derive(Debug, Default)]
 pub(crate) struct LastUnacked(Mutex<HashMap<TwinId, Version>>);
 

@@ -45,8 +45,8 @@ impl ProgressTimeout {
     }
 }
 
-/// Resets a stream when it is dropped. QUIC would otherwise still send the data that it has buffered, and on a slow line
-/// leave no capacity for the retry.
+/// Resets a stream when it is dropped. QUIC would otherwise still send the data that it has buffered, and on a slow
+/// line leave no capacity for the retry.
 pub(super) fn reset_on_drop(stream: SendStream) -> impl DerefMut<Target = SendStream> + Send {
     // The reset fails only if the stream is closed already.
     DropGuard::new(stream, |mut stream| _ = stream.reset(0_u32.into()))

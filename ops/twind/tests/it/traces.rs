@@ -129,7 +129,8 @@ impl Traced {
     }
 }
 
-/// Starts a node with a collector and these variables, sends it `requests` requests without a `traceparent`, and stops it.
+/// Starts a node with a collector and these variables, sends it `requests` requests without a `traceparent`, and stops
+/// it.
 fn trace_requests(requests: usize, variables: &[(&str, &str)]) -> Traced {
     let collector = Collector::start();
     let dir = tempfile::tempdir().unwrap();

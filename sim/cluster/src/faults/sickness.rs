@@ -1,5 +1,5 @@
-//! One node stays sick for a long time, while clients write more than the logs' budgets. The other nodes are healthy and
-//! connected, so two laws must hold: [`WRITES_GO_ON`] and [`FILES_STAY_SMALL`].
+//! One node stays sick for a long time, while clients write more than the logs' budgets. The other nodes are healthy
+//! and connected, so two laws must hold: [`WRITES_GO_ON`] and [`FILES_STAY_SMALL`].
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
