@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn::{ConnectionError, TransportErrorCode};
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Boot, Stay, Version};
 use twin_core::refusal::Refusal;
 use twin_gateway::Credentials;
 use twin_transports::codec::encode_datagram;
-use twin_transports::endpoint::client_endpoint;
+use twin_transports::endpoint::{EndpointError, client_endpoint};
 use twin_transports::frames::device::AttachItem;
 use twin_transports::frames::session::Heartbeat;
 
@@ -93,10 +94,21 @@ async fn pass_by(scene: Arc<SoakContext>, mut passer: TransientGateway) -> anyho
 
 /// Counts a retryable refusal by a busy node. Records any other error as unexpected.
 fn refused(scene: &SoakContext, passer: &TransientGateway, error: &anyhow::Error) {
-    if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.retry_after().is_some()) {
+    if is_busy(error) {
         SoakCounters::add(&scene.tally.refused, 1);
     } else {
         scene.tally.unexpected(|| format!("passer {}: {error:#}", passer.number));
+    }
+}
+
+/// Whether the node has asked for a retry. A node that is behind refuses connections before their handshake, as it does
+/// after the soak has paused it to copy its state file.
+fn is_busy(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(EndpointError::Connection { source: ConnectionError::ConnectionClosed(close), .. }) => {
+            close.error_code == TransportErrorCode::CONNECTION_REFUSED
+        }
+        _ => error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.retry_after().is_some()),
     }
 }
 
@@ -118,4 +130,23 @@ fn vanish(scene: &SoakContext, mut passers: Vec<TransientGateway>) -> anyhow::Re
         passers.rotate_left(together);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shed_connection_is_busy_but_a_failed_one_is_not() {
+        let closed = |error_code| {
+            let close = quinn::ConnectionClose { error_code, frame_type: None, reason: bytes::Bytes::new() };
+            EndpointError::Connection {
+                addr: ([127, 0, 0, 1], 1).into(),
+                source: ConnectionError::ConnectionClosed(close),
+            }
+            .into()
+        };
+        assert!(is_busy(&closed(TransportErrorCode::CONNECTION_REFUSED)));
+        assert!(!is_busy(&closed(TransportErrorCode::INTERNAL_ERROR)));
+    }
 }
