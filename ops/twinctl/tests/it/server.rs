@@ -12,9 +12,9 @@ use twin_node_harness::http::{Listener, Received, response_text};
 /// Timeout for one step of a test. It is reached only if something is broken.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The health probe with which `twinctl` picks one of several nodes. The server answers it without consuming a scripted
+/// The probes with which `twinctl` checks several nodes. The server answers them without consuming a scripted
 /// response.
-const PROBE: &str = "HEAD /readyz";
+const PROBES: [&str; 2] = ["HEAD /healthz", "HEAD /readyz"];
 
 /// A request that a client sent.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Server {
             let mut answers = answers.iter().peekable();
             while let Some(&answer) = answers.peek() {
                 let asked = serve(&mut listener.accept(), answer);
-                if asked.as_ref().is_ok_and(|asked| asked.line == PROBE) {
+                if asked.as_ref().is_ok_and(|asked| PROBES.contains(&asked.line.as_str())) {
                     continue;
                 }
                 answers.next();
@@ -109,7 +109,7 @@ pub(crate) fn lines(text: &str) -> String {
 fn serve(stream: &mut (impl Read + Write), answer: &str) -> io::Result<Asked> {
     let request = Received::read(&mut *stream)?;
     let healthy = response_text("200 OK", "", None);
-    stream.write_all(if request.line == PROBE { healthy.as_bytes() } else { answer.as_bytes() })?;
+    stream.write_all(if PROBES.contains(&request.line.as_str()) { healthy.as_bytes() } else { answer.as_bytes() })?;
     stream.flush()?;
     Ok(Asked { line: request.line.clone(), body: String::from_utf8(request.body.clone()).unwrap(), request })
 }
