@@ -32,7 +32,7 @@ fn a_failure_prints_its_timeline_and_a_command_that_replays_it() {
 fn an_interrupted_search_prints_its_table_and_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_twin-simulate"));
-    command.args(["--minutes=10", "--seconds=0", "--workloads=register"]).env("TMPDIR", folder.path());
+    command.args(["--minutes=10", "--seconds=0", "--workloads=register", "--faults=kill"]).env("TMPDIR", folder.path());
     let search = command.stdout(Stdio::piped()).spawn().unwrap();
     let files = || std::fs::read_dir(folder.path()).unwrap().count();
     while files() == 0 {
