@@ -65,12 +65,13 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
                     } else {
                         due.extend(["repeated"; STEPS.len()]);
                     }
-                    // The law of `alarms` decides whether a gap is allowed.
-                    ensure!(
-                        changes == due || has_gap(webhook) && is_part_of(&changes, &due),
-                        "{PREFIX}{start} of {}: {changes:?}",
-                        device.id
-                    );
+
+                    // A step whose message was dropped is retried, and the fallback is told too, so only the order
+                    // remains. The law of `alarms` decides whether a gap is allowed.
+                    let mut kinds = changes.clone();
+                    kinds.dedup();
+                    let is_excused = has_gap(webhook) && is_part_of(&kinds, &due);
+                    ensure!(changes == due || is_excused, "{PREFIX}{start} of {}: {changes:?}", device.id);
                     Ok(())
                 });
                 tally("escalation steps", steps as u64);
