@@ -146,8 +146,8 @@ offer_postfix() {
     if ((EUID == 0)) && unpack_debian_package postfix; then export TWINMESH_POSTFIX="$CACHE/twinmesh-postfix-package"; fi
 }
 
-# The programs of earlier releases, for the upgrade tests.
+# The programs of the previous release, for the upgrade tests.
 offer_released() {
-    export TWINMESH_RELEASED="$CACHE/twinmesh-released"
+    export TWINMESH_RELEASED="$CACHE/twinmesh-0.4.0"
     .ci/released "$TWINMESH_RELEASED"
 }

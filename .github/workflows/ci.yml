@@ -25,7 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # .ci/released builds earlier releases from the history.
+          # .ci/released builds the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v4

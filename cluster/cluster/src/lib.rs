@@ -42,6 +42,7 @@ pub use cell::{
     CellHandle, ClusterStats, FaultCount, MethodCall, SiteAlarm, SiteCounts, TransferHold, TransferPermit, TwinPage,
     TwinQuery,
 };
+pub use node::bridge::announced_features;
 pub use node::membership::{DiskView, GroupView, NodeView};
 pub use node::stored::{one_cell, recovery, secrets, stored_cells};
 pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
@@ -62,7 +63,7 @@ pub use registry::fleet::{
     Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox,
 };
 pub use registry::moves::{MoveBreakpoint, SiteHold};
-pub use registry::{CellView, Departure, FeatureError, RegistryHandle};
+pub use registry::{CellView, Departure, RegistryHandle};
 
 /// Types for communication between nodes.
 pub mod peers {

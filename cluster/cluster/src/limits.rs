@@ -23,7 +23,7 @@ pub const READING_COST_BYTES: usize = 1024;
 pub const SLOW_LANES: usize = 64;
 /// Longest time that an activator waits for a locked grain: enough for a batch of ordinary turns.
 pub const GRAIN_LOCK_WAIT_MAX: Duration = Duration::from_millis(1);
-/// Maximum number of cells in a cluster. Earlier releases read at most this many cell rows.
+/// Maximum number of cells in a cluster.
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Maximum length of a cell's name, in bytes.
 pub const CELL_NAME_BYTES_MAX: usize = 64;
@@ -135,6 +135,9 @@ pub const GRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Interval at which a node checks which cells it should replicate, and looks up the leaders of the cells that it does
 /// not replicate.
 pub const CELLS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of consecutive checks, [`CELLS_CHECK_INTERVAL`] apart, after which a node stops beside a peer that is too
+/// old.
+pub const OLD_PEER_CHECKS: u32 = 10;
 /// Timeout of a request to another node: the commit deadline plus a round trip.
 pub const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout for a cell's leader to report the cell's health when the nodes are listed. Short, because the leader answers
@@ -441,7 +444,7 @@ pub const SURVEY_INTERVAL: Duration = Duration::from_secs(180);
 /// measures.
 pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of attempts at a site's first survey, [`SURVEY_TIMEOUT`] apart. A survey may be lost when its session
-/// ends, and gateways of earlier releases never answer.
+/// ends.
 pub const FIRST_SURVEY_ATTEMPTS: u32 = 4;
 /// Number of recent round-trip time samples kept for each other voter. The minimum is used, since a busy machine
 /// inflates some samples.

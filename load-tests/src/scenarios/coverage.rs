@@ -38,7 +38,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         anyhow::ensure!(status == 200 && !response.to_string().contains("not checked"), "{status}: {response}");
         Ok(begun.elapsed().as_secs_f64())
     };
-    let audit = || seconds("config:test", &json!({"effects": {"enableCoverage": true}}));
+    // A preview without an edit judges each twin twice, so it is an upper bound for an audit.
+    let audit = || seconds("config:test", &json!({"effects": {}}));
     let await_sweep = || {
         while rest.ask(Method::GET, "/api/v1/rules/warm", None, None)?.1["cells"]["first"]["sitesToSweep"] != 0 {
             std::thread::sleep(Duration::from_millis(200));
@@ -64,25 +65,24 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     // slowed it and so delayed the next periodic audit beyond the measurement window.
     rest.put("templates/unused", &json!({"id": "unused-*", "tags": {"kind": "unused"}}))?;
     let with = idle_percent(bench, &stage, period.max(bench.plan.write_slice))?;
-    if rest.ask(Method::GET, "/api/v1/coverage", None, None)?.1["limits"] == true {
-        bench.doing("audits beside the watches of other twins");
-        for (kind, max) in [("fridge", 8), ("freezer", -18)] {
-            let temperature = json!({"unit": "°C", "min": max - 8, "max": max, "watch": {"critical": 4}});
-            let template = json!({"id": format!("{{site}}-{kind}-*"), "properties": {"temperature": temperature}});
-            rest.put(&format!("templates/{kind}"), &template)?;
-        }
-        await_sweep()?;
 
-        let beside = (0..bench.plan.repeats).map(|_| audit()).collect::<anyhow::Result<_>>()?;
-        let figure = MeasuredFigure::new("U5", "one audit beside two watches of other twins", "s", beside);
-        bench.figures.push(figure.share_of("one without them", &audits));
+    bench.doing("audits beside the watches of other twins");
+    for (kind, max) in [("fridge", 8), ("freezer", -18)] {
+        let temperature = json!({"unit": "°C", "min": max - 8, "max": max, "watch": {"critical": 4}});
+        let template = json!({"id": format!("{{site}}-{kind}-*"), "properties": {"temperature": temperature}});
+        rest.put(&format!("templates/{kind}"), &template)?;
     }
+    await_sweep()?;
+
+    let beside = (0..bench.plan.repeats).map(|_| audit()).collect::<anyhow::Result<_>>()?;
+    let figure = MeasuredFigure::new("U5", "preview without an edit, beside two watches of other twins", "s", beside);
+    bench.figures.push(figure.share_of("one without them", &audits));
 
     bench.figures.extend([
         MeasuredFigure::new("U5", format!("preview of an edit that blinds {twins} twins"), "s", previews)
             .share_of("a query", &queries)
             .target(FigureTarget::AtMost(PREVIEW_S_MAX)),
-        MeasuredFigure::new("U5", "one audit without pauses", "s", audits),
+        MeasuredFigure::new("U5", "preview without an edit", "s", audits),
         MeasuredFigure::once("U5", "idle CPU without rules", "% of a core", without),
         MeasuredFigure::once("U5", "idle CPU that audits add", "% of a core", with - without)
             .target(FigureTarget::AtMost(IDLE_PERCENT_MAX)),

@@ -26,18 +26,3 @@ pub(crate) fn features() -> Features {
         .with::<Notification>()
         .with::<GroupCredentials>()
 }
-
-#[cfg(test)]
-mod tests {
-    use twin_storage::families::RowType;
-
-    use super::*;
-
-    #[test]
-    fn every_declared_row_type_is_handled_by_the_core_or_a_listed_feature() {
-        for row_type in RowType::ALL {
-            assert!(features().handles(row_type), "no backup could hold rows of type {}", row_type.name);
-        }
-        assert!(!Features::default().handles(&RowType::CHANGE_TWIN));
-    }
-}

@@ -100,7 +100,7 @@ pub enum IdentityError {
 struct IdentityFile {
     version: u32,
     node: String,
-    /// SHA-256 of the public key of the node's CA. `None` in files from earlier releases; the node then accepts
+    /// SHA-256 of the public key of the node's CA. If the file lacks it, the node accepts
     /// whichever CA it opens next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca: Option<String>,

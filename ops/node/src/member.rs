@@ -12,11 +12,10 @@ use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{is_founder_of_others, is_storage_of_non_founder};
 use twin_small_file::read_small_file;
-use twin_storage::{FORMAT_READ, Storage};
+use twin_storage::{FORMAT_VERSION, Storage};
 use twin_transports::private_file;
 use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher, NodeCertificates, NodeKey, TlsError};
 
-use crate::features::features;
 use crate::options::{JoinOptions, NodeOptions, PeerOptions};
 
 /// Name of the file in the data directory that stores the cluster's response to this node's join request.
@@ -179,8 +178,8 @@ pub(crate) async fn joined(
         http: String::new(),
         quic: String::new(),
         seals: seal.is_some(),
-        state_format: FORMAT_READ,
-        features: features().names(),
+        state_format: FORMAT_VERSION,
+        features: twin_cluster::announced_features(),
         encrypts: Some(is_sealed),
         renewed: None,
     };

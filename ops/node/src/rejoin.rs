@@ -11,11 +11,10 @@ use std::path::Path;
 use twin_cluster::membership::joining::{JoinError, JoinRequest, RenewedIdentity, join};
 use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_small_file::read_small_text;
-use twin_storage::{DataFileKind, Disk, FORMAT_READ};
+use twin_storage::{DataFileKind, Disk, FORMAT_VERSION};
 use twin_transports::private_file;
 use twin_transports::tls::{CA_FILE, NODE_KEY_FILE, NodeKey};
 
-use crate::features::features;
 use crate::member::{MEMBER_FILE, MemberError, replica_of};
 use crate::node::ca_seal;
 use crate::options::{NodeOptions, PeerOptions};
@@ -63,8 +62,8 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
         http: String::new(),
         quic: String::new(),
         seals: seal.is_some(),
-        state_format: FORMAT_READ,
-        features: features().names(),
+        state_format: FORMAT_VERSION,
+        features: twin_cluster::announced_features(),
         encrypts: Some(is_sealed),
         renewed: Some(RenewedIdentity { key: new.sha256(), replica }),
     };

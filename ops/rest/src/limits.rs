@@ -87,7 +87,7 @@ pub const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// site's assignment to a cell.
 pub const COPY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum size of one cell's response when the responses of several cells are merged. A cell returns at most about 16
-/// MiB, or several times that if it runs an earlier release.
+/// MiB.
 pub const CELL_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Buffer size of the in-memory stream that carries a node's requests to its own cells.
 pub const CELL_STREAM_BYTES: usize = 64 * 1024;

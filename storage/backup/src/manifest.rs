@@ -20,11 +20,10 @@ pub struct BackupManifest {
     pub lineage: u64,
     /// Whether the backup contains the CA's key.
     pub keys: bool,
-    /// SHA-256 of the public key of the CA that the node's gateways trust, in hexadecimal; `None` in backups from
-    /// earlier releases.
+    /// SHA-256 of the public key of the CA that the node's gateways trust, in hexadecimal. A backup may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// The cluster's id; `None` in backups from earlier releases.
+    /// The cluster's id. A backup may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// The estimated number of rows.

@@ -55,8 +55,7 @@ pub struct HeldValues {
     /// The path of an existing property whose name differs from the column's by a typo.
     pub(crate) similar: Option<Vec<Box<str>>>,
     /// The id of a twin that holds or reports a date or a time as text. If the value could be parsed, it follows in
-    /// parentheses: `label-1 (2027-01-05)`. The value has no field of its own, because earlier releases refuse a
-    /// summary with more fields.
+    /// parentheses: `label-1 (2027-01-05)`. The value has no field of its own, because the summary is sent by position.
     pub(crate) dated_twin: Option<String>,
     /// The magnitude of the numbers, including numbers held as text.
     #[serde(default)]

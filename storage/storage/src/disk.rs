@@ -13,12 +13,12 @@ use crate::failure::DataFileKind;
 /// Provides the backends of a node's files.
 pub trait Disk: Debug + Send + Sync {
     /// Opens the file or, if it does not exist, an empty temporary file in its place. Called once per file when the
-    /// storage opens, and again for a state file that is converted from an earlier release. Fails with `WouldBlock` if
+    /// storage opens, and again for a state file that gets page checksums. Fails with `WouldBlock` if
     /// another process has locked the file.
     fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>>;
 
     /// Opens an empty temporary file, which [`Self::put_in_place`] later renames over the existing file. Used for
-    /// compaction and for converting state files of earlier releases; a simulated disk needs neither.
+    /// compaction and for adding page checksums; a simulated disk needs neither.
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let _ = file;
         Err(io::ErrorKind::Unsupported.into())

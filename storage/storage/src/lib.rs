@@ -4,7 +4,6 @@
 //! - [`consensus`] defines our openraft types;
 //! - [`EntryData`] is the payload of a log entry, chained by [`ChainLink`] (the chain rule is in `chain`);
 //! - [`families`] are the key families, one file each, and declare the owner of each row type;
-//! - [`ClusterFeature`] names data that a cluster may store only once all nodes support it;
 //! - `log` holds the journal and its group commits, `state` the state file and its checkpoints;
 //! - [`BackupSource`] reads an online backup, and [`Restorer`] creates a node's files from a backup;
 //! - [`LogTail`] reads the log entries after the last checkpoint, to recover a cluster from one node's disk;
@@ -19,7 +18,6 @@ pub mod limits;
 
 mod budgets;
 mod chain;
-mod cluster_feature;
 mod codec;
 mod compaction;
 mod deferred_writes;
@@ -30,6 +28,7 @@ mod guard;
 mod log;
 mod log_budget;
 mod log_tail;
+mod migration;
 mod open;
 mod open_error;
 mod options;
@@ -42,11 +41,9 @@ mod state;
 mod stats;
 mod stopwatch;
 mod storage;
-mod unsummed;
 mod write_through;
 
 pub use budgets::{Backpressure, StorageBudgets};
-pub use cluster_feature::ClusterFeature;
 pub use compaction::{CompactionError, CompactionOutcome, compact};
 pub use disk::{DirectoryDisk, Disk};
 pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
@@ -57,7 +54,7 @@ pub use log::recovered_entries;
 pub use log::{LogReader, LogStore};
 pub use log_budget::LogBudget;
 pub use log_tail::{LogTail, LogTailError};
-pub use open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES, FORMAT_READ, FORMAT_VERSION, FileOpenStats};
+pub use open::{FORMAT_PREVIOUS, FORMAT_VERSION, FileOpenStats};
 pub use open_error::{FileLoss, OpenError};
 pub use options::StorageOptions;
 /// The underlying database. A [`Disk`] provides its backends.

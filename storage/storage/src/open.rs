@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redb::ReadableTable as _;
 use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle};
 use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch, is_plain};
 use twin_waiting_file::SpaceWaitingFile;
@@ -16,38 +15,22 @@ use crate::deferred_writes::DeferringFile;
 use crate::disk::Disk;
 use crate::failure::DataFileKind;
 use crate::guard::{OpenDatabase, catch_silently, guarded, panic_to_error};
+use crate::migration::add_checksums;
 use crate::open_error::OpenError;
 use crate::pace::CheckpointPacer;
 use crate::seal::{self, SealOptions};
 use crate::space::{DiskSpace, FileSpace};
 use crate::stopwatch::Stopwatch;
-use crate::unsummed::add_checksums;
 use crate::write_through::PacedFile;
 
-/// Format version of both redb files. Raised with any change of a key or record that an older release cannot read.
-///
-/// Format 4 stores the directory's rows in the cell's group. An older release would use the stale rows in the
-/// directory's former group.
-pub const FORMAT_VERSION: u32 = 4;
-/// Format of a state file once the cluster has a second cell. An earlier release would lead the first cell without
-/// checking which twin ids the other cells have claimed. From this format on, a group's rows may also be stored under a
-/// key prefix other than the group's number.
-pub const FORMAT_CELLS: u32 = 5;
-
-/// Format of a state file once the cluster uses a [named feature](crate::ClusterFeature::named). Later features need no
-/// new format number, because a node refuses to start if the registry lists a feature that it does not support.
-pub const FORMAT_NAMED_FEATURES: u32 = 6;
-
-/// Newest format that this release reads. Files get a format above [`FORMAT_VERSION`] only when they need it, so that a
-/// downgrade stays possible until then.
-pub const FORMAT_READ: u32 = FORMAT_NAMED_FEATURES;
-
-/// First format version that stores the Raft log in the journal.
-const JOURNAL_SINCE: u32 = 3;
+/// The newest format of the redb files, which is also the newest cluster version. A release that changes rows or frames
+/// adds 1. A state file gets this format once its cluster has reached this version.
+pub const FORMAT_VERSION: u32 = 7;
+/// The format that a file gets when it is created or opened. The previous release can still open such a file.
+pub const FORMAT_PREVIOUS: u32 = FORMAT_VERSION - 1;
 
 const FORMAT: TableDefinition<'static, &str, u32> = TableDefinition::new("format");
-/// The table that names the node to which the file belongs. Files of earlier releases have no such table until a node
-/// claims them.
+/// The table that names the node to which the file belongs. The table is missing until a node claims the file.
 const NODE: TableDefinition<'static, &str, &str> = TableDefinition::new("file_of_node");
 /// Key of the only row in `NODE`.
 const NODE_ID: &str = "id";
@@ -238,16 +221,11 @@ fn check_format(
         Err(error) => return Err(damaged(error.into())),
     };
 
-    if found > FORMAT_READ {
-        return Err(OpenError::Newer { path: path.clone(), found, reads: FORMAT_READ });
+    if found > FORMAT_VERSION {
+        return Err(OpenError::Newer { path: path.clone(), found, reads: FORMAT_VERSION });
     }
-    if file == DataFileKind::Log && found < JOURNAL_SINCE {
-        return Err(OpenError::Older { path: path.clone(), found });
-    }
-
-    if found < FORMAT_VERSION {
-        // Upgrade an older file by creating the tables of the key families that were added since. Existing rows are not
-        // rewritten here.
+    if found < FORMAT_PREVIOUS {
+        // Create the tables of the key families that were added since. Existing rows are not rewritten here.
         drop((format, read));
         make(database, file, None, make_tables).map_err(damaged)?;
     }
@@ -255,22 +233,17 @@ fn check_format(
     Ok(FoundContent::Tables)
 }
 
-/// Raises the state file to [`FORMAT_CELLS`], durably.
-pub(crate) fn raise_format_for_cells(database: &Database) -> Result<(), redb::Error> {
+/// Raises the state file to [`FORMAT_VERSION`], durably.
+pub(crate) fn raise_format(database: &Database) -> Result<(), redb::Error> {
+    let state = kind(DataFileKind::State);
+    if database.begin_read()?.open_table(FORMAT)?.get(state)?.is_some_and(|found| found.value() == FORMAT_VERSION) {
+        return Ok(());
+    }
+
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
-    raise_format(&write, FORMAT_CELLS)?;
+    write.open_table(FORMAT)?.insert(state, FORMAT_VERSION)?;
     write.commit()?;
-    Ok(())
-}
-
-/// Raises the state file's format version within a write transaction, so that releases that do not support that version
-/// refuse the file. Never lowers the version.
-pub(crate) fn raise_format(write: &redb::WriteTransaction, to: u32) -> Result<(), redb::Error> {
-    let mut table = write.open_table(FORMAT)?;
-    if table.get(kind(DataFileKind::State))?.is_none_or(|format| format.value() < to) {
-        table.insert(kind(DataFileKind::State), to)?;
-    }
     Ok(())
 }
 
@@ -282,7 +255,7 @@ fn make(
 ) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
-    write.open_table(FORMAT)?.insert(kind(file), FORMAT_VERSION)?;
+    write.open_table(FORMAT)?.insert(kind(file), FORMAT_PREVIOUS)?;
     seal::write_header(&write, seal)?;
     make_tables(&write)?;
     write.commit()?;

@@ -72,17 +72,6 @@ pub enum OpenError {
         /// The newest format version that this release reads.
         reads: u32,
     },
-    /// Written by an earlier release, whose log format is no longer supported.
-    #[error(
-        "{path} has format version {found}, whose log this release cannot read: start the release that wrote it, take \
-         a backup with `twinctl backup`, and restore the backup with `twind restore` into an empty directory"
-    )]
-    Older {
-        /// The file.
-        path: PathBuf,
-        /// The format version found in the file.
-        found: u32,
-    },
     /// The file is corrupt.
     #[error("{path} is corrupt ({cause}): {RESTORE_A_BACKUP}")]
     Damaged {

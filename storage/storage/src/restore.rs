@@ -200,8 +200,10 @@ impl Restorer {
         ) -> Result<T, redb::StorageError>,
     ) -> Result<T, RestoreError> {
         let write = self.take_write()?;
-        let read =
-            state::rows_for_writing(&write, family).and_then(|table| Ok(work(&table, self.state_seal.as_deref())?));
+        let read = write
+            .open_table(state::rows(family))
+            .map_err(redb::Error::from)
+            .and_then(|table| Ok(work(&table, self.state_seal.as_deref())?));
         self.write = Some(write);
         read.map_err(|error| self.failed(DataFileKind::State, error))
     }
@@ -221,7 +223,7 @@ fn put_rows(
     let mut key = Vec::new();
     let mut rows = rows.into_iter().peekable();
     while let Some(family) = rows.peek().map(|row| row.family) {
-        let mut table = state::rows_for_writing(write, family)?;
+        let mut table = write.open_table(state::rows(family))?;
         let of_family = |row: &BackupRow| row.family == family;
         while let Some(row) = rows.next_if(of_family) {
             state::put_row_key(&mut key, group.get(), &row.key);

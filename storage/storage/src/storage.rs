@@ -174,9 +174,8 @@ impl Storage {
         self.ask(|reply| state::CheckpointCommand::Now { reply })
     }
 
-    /// Raises the state file's format to [`crate::FORMAT_CELLS`], which releases without multi-cell support refuse to
-    /// open. Idempotent.
-    pub fn raise_format_for_cells(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
+    /// Raises the state file's format to [`crate::FORMAT_VERSION`], which the previous release refuses. Idempotent.
+    pub fn raise_format(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
         self.ask(|reply| state::CheckpointCommand::RaiseFormat { reply })
     }
 

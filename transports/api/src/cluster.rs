@@ -13,6 +13,8 @@ pub struct Nodes {
     /// How many voting nodes can fail now without stopping writes; null in a response from a standby.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub losses_survived: Option<usize>,
+    /// The cluster's version, which rises by itself once every node supports a newer one.
+    pub version: Option<u32>,
 }
 
 /// A node.
@@ -63,6 +65,8 @@ pub struct Node {
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub leaving: bool,
+    /// The newest cluster version that the node's release supports.
+    pub version: Option<u32>,
     /// Replication lag in log entries; null in a response from a standby.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub lag_entries: Option<u64>,

@@ -138,8 +138,6 @@ pub const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// any thing, that the thing has no twin in the site, or that another gateway serves the thing. During the delay, the
 /// certificate's registration may change, or that gateway may detach the thing.
 pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);
-/// Delay before an AWS client's session retries giving each of a thing's shadows its own version.
-pub(crate) const SHADOW_VERSIONS_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of devices whose unacknowledged change a node remembers, for the DUP flag. Twice the devices that can
 /// be connected, since devices that never reconnect count too.
 pub(crate) const REDELIVERY_DEVICES_MAX: usize = 24_000;

@@ -38,8 +38,7 @@ record! {
         /// For deduplication: the latest processed edit of each run of a box. A run (`EditId::run`) lasts from one
         /// start of the box to the next. Oldest first.
         pub(crate) edit_marks: Vec<EditMark> = Vec::new(),
-        /// The active store rules, as reported by their box. Earlier releases read only this list, and not the states
-        /// in `rules`.
+        /// The active store rules, as reported by their box. A stored agenda may lack their states in `rules`.
         pub(crate) store_rules: Vec<DefinitionName> = Vec::new(),
         /// The state of the twin's behaviour. Boxed, since most twins have no behaviour.
         pub(crate) behaviour: Option<Box<BehaviourState>> = None,
@@ -212,8 +211,7 @@ pub(crate) struct RuleState {
 type RuleProgress = (RulePhase, Option<RulePhase>, Option<Vec<HeldProperty>>);
 
 record! {
-    /// The stored form of a [`RuleState`]. In this form a store rule appears idle to nodes of earlier releases, which
-    /// would otherwise end the rule.
+    /// The stored form of a [`RuleState`]. A store rule's progress has a field of its own.
     struct StoredRuleState {
         name: DefinitionName,
         revision: u64,

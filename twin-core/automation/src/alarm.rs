@@ -175,7 +175,7 @@ record! {
         /// The alarm's notes. They are stored in the site's record, so this field is filled only in alarm lists and
         /// sink items.
         pub notes: Vec<Note> = Vec::new(),
-        /// Why the alarm ended. `None` if the alarm is still open, or was cleared by an earlier release.
+        /// Why the alarm ended. `None` if the alarm is still open, or was stored without a reason.
         pub ending: Option<Ending> = None,
         /// The additional receivers of a lapse's alarm.
         pub audience: Option<Box<Audience>> = None,

@@ -49,7 +49,7 @@ record! {
     /// byte.
     #[derive(Clone, Debug, PartialEq)]
     pub struct SeriesBlock {
-        /// The incarnation of the twin that last wrote the block. Only release 0.2.0 reads this field.
+        /// The incarnation of the twin that last wrote the block. Not read.
         pub incarnation: Incarnation,
         /// The site's time of the last change, in minutes.
         written_min: u64,

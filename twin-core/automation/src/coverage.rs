@@ -231,7 +231,7 @@ pub fn coverage(
     pairs.extend(subject.series_pairs());
 
     let pending = pairs.iter_mut().filter_map(|pair| pair.lapse.as_mut());
-    for lapse in pending.filter(|lapse| lapse.cause == LapseCause::Pending && definitions.has_limits) {
+    for lapse in pending.filter(|lapse| lapse.cause == LapseCause::Pending) {
         lapse.delay_ms = Some(subject.pending_delay_ms().unwrap_or(UNHEARD_MS_MAX));
     }
     pairs
@@ -290,8 +290,7 @@ impl Subject<'_> {
     fn is_removed(&self, pairs: &[CoveragePair]) -> bool {
         static REMOVED: LazyLock<Path> = LazyLock::new(|| Path::from_keys([APPLIED_TAG, "removed"]));
 
-        self.definitions.has_limits
-            && pairs.iter().any(|pair| pair.lapse.is_some())
+        pairs.iter().any(|pair| pair.lapse.is_some())
             && matches!(self.twin.section(SectionKind::Tags, &REMOVED), Some(Scalar::Text(id)) if id == self.id.as_str())
             && (self.facts.unheard_ms().is_none()
                 || matches!(self.facts.link(), DeviceLink::Detached | DeviceLink::Abandoned)

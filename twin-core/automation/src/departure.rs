@@ -29,8 +29,8 @@ use crate::time::SiteTime;
 pub type Predecessor = (TwinId, Option<u64>);
 
 record! {
-    /// A snapshot of a twin just before a deletion, a move, a replacement or a change of tags. Release 0.2.0 wrote only
-    /// the first three fields, and only for deletions.
+    /// A snapshot of a twin just before a deletion, a move, a replacement or a change of tags. A stored deletion may
+    /// have only the first three fields.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Departure {
         /// The time of the departure.
@@ -39,7 +39,7 @@ record! {
         pub title: Option<String>,
         /// The twin's tag `replaces`.
         pub replaces: Option<TwinId>,
-        /// The twin's incarnation. `None` if release 0.2.0 wrote the departure.
+        /// The twin's incarnation. `None` in a departure of only three fields.
         pub incarnation: Option<u64> = None,
         /// The number of earlier departures of this twin id in the site.
         pub number: u64 = 0,
@@ -255,7 +255,7 @@ impl Departure {
         });
         let mut effects = FormerEffects { points: points.collect(), alarms: Vec::new() };
 
-        for (index, rule) in definitions.rules.iter().enumerate().filter(|_| definitions.has_coverage) {
+        for (index, rule) in definitions.rules.iter().enumerate() {
             let is_judging = rule.selects(fields) && !judged_by.contains(&rule.name);
             let Some(severity) = rule.severity.filter(|_| is_judging && rule.reads_any(report)) else { continue };
 

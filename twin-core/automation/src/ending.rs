@@ -45,7 +45,7 @@ impl Ending {
     }
 
     /// A human-readable warning that the alarm's cause may remain; `None` for a recovery. `ending` is `None` for alarms
-    /// that earlier releases stored.
+    /// that were stored without one.
     pub const fn caution(ending: Option<Self>) -> Option<&'static str> {
         Some(match ending {
             Some(Self::Recovered) => return None,

@@ -25,7 +25,7 @@
 //! - **An unknown value neither resets a rule's timer nor ends the rule** (`phase`).
 //! - **No recovery is reported falsely.** A rule's alarm ends as recovered only under the limits under which the rule's
 //!   condition last held (`evaluator::limits`).
-//! - **Coverage learns what must raise an alarm from a template's limits**, and never from the rules that it checks
+//! - ** learns what must raise an alarm from a template's limits**, and never from the rules that it checks
 //!   (`coverage::limits`). A watch is compiled into ordinary rules, so there is one evaluator
 //!   (`definitions::template::watch`).
 //! - **History is immutable.** A deletion, replacement or retag stores a departure in the same log entry (`departures`
@@ -68,7 +68,7 @@ pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
 pub use coverage::{AuditClock, CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, LimitPair, coverage};
 pub use definitions::{
-    APPLIED_TAG, Admission, AlarmWords, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
+    APPLIED_TAG, Admission, AlarmWords, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
     FILTER_CODE_PREFIX, InitialValues, LimitHistory, LimitTag, MessageMap, OwnLimits, PAUSED_BY_BACKUP,
     PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Schedule, Side, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls,
     StoredDefinition, TemplateWords, TwinDescription,

@@ -60,8 +60,7 @@ pub const TURN_TRANSITIONS_MAX: usize = 10;
 
 /// Maximum number of reminders per twin.
 pub const REMINDERS_MAX: usize = 256;
-/// Maximum number of reminders that fire in one turn. Earlier releases fire all due reminders, so this is also the
-/// limit per twin until the cluster uses `many-reminders`.
+/// Maximum number of reminders that fire in one turn.
 pub const TURN_REMINDERS_MAX: usize = 16;
 /// Maximum total size of the payloads of a twin's reminders.
 pub const REMINDER_PAYLOADS_BYTES_MAX: usize = TURN_REMINDERS_MAX * REMINDER_PAYLOAD_BYTES_MAX;
@@ -362,8 +361,8 @@ const WATCH_BYTES: usize = 2 * DEVICE_ENTRIES_MAX * (POINTER_BYTES_MAX + 95) + U
 pub const UNHEARD_MS_MAX: u64 = 25 * 3_600_000;
 
 /// Highest upper limit, in °C, for which a temperature limit is binding without a watch. The limits of cold rooms are
-/// lower, and those of thermostats higher. Templates of earlier releases also have limits for thermostats and
-/// batteries, which were meant only for display.
+/// lower, and those of thermostats higher. Templates also have limits for thermostats and batteries, which are meant
+/// only for display.
 pub(crate) const COLD_CELSIUS_MAX: f64 = 15.0;
 
 /// The range of readings, in °C, that a watch treats as plausible by default. The error codes of probes, such as -127

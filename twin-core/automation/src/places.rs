@@ -31,8 +31,8 @@ impl Timeline {
         self.0.partition_point(|end| end.at <= at).min(self.0.len().saturating_sub(1))
     }
 
-    /// The index of the tenure to which a block's step belongs. Release 0.2.0 did not split a step that contains a
-    /// departure, so such a step belongs to the earlier tenure.
+    /// The index of the tenure to which a block's step belongs. A stored step may contain a departure, and then belongs
+    /// to the earlier tenure.
     pub fn index_of_step(&self, start_s: i64, step_s: i64) -> usize {
         let first = self.index_at(WallTime::new(start_s.saturating_mul(1000)));
         let last = self.index_at(WallTime::new(start_s.saturating_add(step_s).saturating_mul(1000).saturating_sub(1)));
@@ -128,7 +128,7 @@ fn replaced_by<'a>(
     let ends = &timelines[twin].0;
     let before = index.checked_sub(1).map(|before| &ends[before]);
     let arrival = before.and_then(|before| Some((before.at, before.takes_over.as_ref()?)));
-    // Release 0.2.0 did not record `takes_over`, so fall back to the tag `replaces`.
+    // A stored departure may lack `takes_over`, so fall back to the tag `replaces`.
     let tagged = ends[index].replaces.as_ref().filter(|_| before.is_none_or(|before| before.is_deletion));
     let (former, timeline) = timelines.get_key_value(arrival.map(|(_, (former, _))| former).or(tagged)?)?;
     let is_meant = |end: &Departure| match arrival {
@@ -148,8 +148,8 @@ fn replaced_by<'a>(
 mod tests {
     use super::*;
 
-    /// A departure as release 0.2.0 stored it.
-    fn released(at: WallTime, replaces: Option<&str>) -> Departure {
+    /// A departure with only its first three fields.
+    fn short(at: WallTime, replaces: Option<&str>) -> Departure {
         rmp_serde::from_slice(&rmp_serde::to_vec(&(at, "Dairy", replaces)).unwrap()).unwrap()
     }
 
@@ -158,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn a_released_chain_keeps_its_joins_when_its_first_device_is_used_again() {
+    fn a_chain_of_short_departures_keeps_its_joins_when_its_first_device_is_used_again() {
         let timelines = [
-            ("a", vec![released(WallTime::new(10_500), None), present(None)]),
-            ("b", vec![released(WallTime::new(20_500), Some("a"))]),
+            ("a", vec![short(WallTime::new(10_500), None), present(None)]),
+            ("b", vec![short(WallTime::new(20_500), Some("a"))]),
             ("c", vec![present(Some("b"))]),
         ];
         let timelines: BTreeMap<TwinId, _> = timelines.map(|(id, ends)| (id.parse().unwrap(), Timeline(ends))).into();

@@ -42,11 +42,8 @@ twin_core::requests! {
         Series -> Vec<SeriesView> { Series(series) => series },
         /// Lists the desired properties that rules hold.
         HeldValues -> Vec<HeldValue> { HeldValues(held) => held },
-        /// Creates or replaces a reminder.
-        PutReminder(NewReminder) -> Option<(ReminderView, bool)> {
-            Reminder { view, is_new } => Some((view, is_new)),
-            NeedsManyReminders => None,
-        },
+        /// Creates or replaces a reminder. The response says whether it is new.
+        PutReminder(NewReminder) -> (ReminderView, bool) { Reminder { view, is_new } => (view, is_new) },
         /// Deletes a reminder.
         DeleteReminder(DefinitionName) -> bool { Done => true, NotFound => false },
         /// Acknowledges or clears an alarm, in the name of a person or token, with a note that may be empty.
@@ -169,9 +166,6 @@ pub enum TwinResponse {
     Ingested(Ingested),
     /// The response to [`TwinRequest::Messages`].
     Messages(MessagesView),
-    /// Nothing was done, because the request needs the cluster feature `many-reminders`, and the cell must first find
-    /// out whether the cluster has it. See [`Environment::has_many_reminders`](crate::Environment::has_many_reminders).
-    NeedsManyReminders,
 }
 
 /// The behaviour of a twin.
@@ -295,9 +289,9 @@ pub(crate) fn encode(value: &impl Serialize) -> bytes::Bytes {
 mod tests {
     use super::*;
 
-    /// The fields are in the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         let name = || DefinitionName::new("a").unwrap();
         let at = WallTime::new(1);
         let door = AlarmSelector { name: "door".to_owned(), source: None, number: None };

@@ -138,8 +138,8 @@ impl DeviceAvailability {
         Self::new(None, "", LEFT)
     }
 
-    /// Was this declaration created by [`Self::left`]? False for a device that disconnected under an earlier release,
-    /// since that device may have failed.
+    /// Was this declaration created by [`Self::left`]? False for a device whose disconnect was stored without this
+    /// declaration, since that device may have failed.
     pub fn has_left(&self) -> bool {
         self.state.is_none() && self.reason == LEFT
     }

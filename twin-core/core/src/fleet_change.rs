@@ -19,8 +19,7 @@ use crate::value::Value;
 pub struct FleetChangeStep {
     /// Number of the change.
     pub change: u64,
-    /// The change's position among all changes, in order of their start; `None` if an earlier release started the
-    /// change.
+    /// The change's position among all changes, in order of their start; `None` if the change was stored without one.
     pub order: Option<ChangeOrder>,
     /// The site in which the change found the twin. A twin that is now in another site is not changed.
     pub site: SiteId,

@@ -4,9 +4,7 @@
 //! commit. The row is not part of the in-memory twin, so activating a twin for a report does not read it.
 //!
 //! The whole history is one dedicated row: if it shared a row with other state, queries would scan it too, and a row
-//! per entry would need an index. A leader running a release that predates histories records nothing, so a section's
-//! `version` may skip numbers between entries. When such a leader deletes a twin, the history row remains, hidden,
-//! until a later twin with that id is changed or deleted.
+//! per entry would need an index.
 
 mod row;
 mod shorten;

@@ -6,7 +6,7 @@
 //! skips the properties that are recorded with its order or a higher order.
 //!
 //! The order is a counter rather than a time, because a clock that is set back would let an old change's wave overwrite
-//! a correction. Under a leader whose release does not record writes, a later wave overwrites newer writes.
+//! a correction.
 
 use serde::{Deserialize, Serialize};
 

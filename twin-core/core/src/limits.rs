@@ -168,7 +168,7 @@ const _: () = assert!(TRANSACTION_BYTES_MAX + TRANSACTION_TWINS_MAX * 4 * 1024 <
 pub const LATER_WRITES_BYTES_MAX: usize = 8 * 1024;
 
 /// Byte that is prepended to a token of scope `edit` before hashing. The byte never occurs in UTF-8, so the hash
-/// differs from that of every token text. Thus no node, even of an earlier release, accepts an edit token as an admin
+/// differs from that of every token text. Thus no node accepts an edit token as an admin
 /// token.
 pub const EDIT_TOKEN_HASH_PREFIX: u8 = 0xfe;
 

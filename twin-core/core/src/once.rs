@@ -113,7 +113,7 @@ record! {
     /// The stored form of a [`CallAnswer`].
     #[derive(Clone, Debug, PartialEq)]
     struct StoredAnswer {
-        /// The status as read by earlier releases, which support only `u16`. [`STATUS_UNKNOWN`] if the real status does
+        /// The status as a `u16`. [`STATUS_UNKNOWN`] if the real status does
         /// not fit.
         status: u16,
         /// The payload; null if it cannot be represented as a `Value`.
@@ -126,7 +126,7 @@ record! {
     }
 }
 
-/// The status that an earlier release shows for an answer whose real status does not fit into `u16`.
+/// The stored `u16` for an answer whose real status does not fit into `u16`.
 const STATUS_UNKNOWN: u16 = 500;
 
 impl From<CallAnswer> for StoredAnswer {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_status_outside_u16_round_trips_and_earlier_releases_read_it_as_500() {
+    fn a_call_status_outside_u16_round_trips_and_is_stored_as_500() {
         for (status, read_before) in [(200, 200), (-1, 500), (i32::MAX, 500)] {
             let answer = CallAnswer { status, payload: "x".into(), is_cut: false };
             let bytes = rmp_serde::to_vec(&answer).unwrap();
@@ -241,7 +241,7 @@ mod tests {
             let payload = Payload::Text(JsonText::parse(text.as_bytes(), "test").unwrap());
             let bytes = rmp_serde::to_vec(&CallAnswer { status: 200, payload, is_cut: false }).unwrap();
             assert_eq!(rmp_serde::from_slice::<CallAnswer>(&bytes).unwrap().payload.to_text(), text);
-            assert!(rmp_serde::from_slice::<Before>(&bytes).is_ok(), "earlier releases read it");
+            assert!(rmp_serde::from_slice::<Before>(&bytes).is_ok());
         }
     }
 }

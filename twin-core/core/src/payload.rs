@@ -1,7 +1,4 @@
 //! Payloads of events and method calls, which pass between devices and back offices and are not part of a twin.
-//!
-//! Earlier releases do not forward payloads verbatim. They see an event's payload as a string if it cannot be
-//! represented as a `Value`, for example because it has a duplicate member.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 

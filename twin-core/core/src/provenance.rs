@@ -13,12 +13,10 @@ pub enum ReportOrigin {
     /// that are not known to be faulty. It does not clear any rule's alarm, and is not passed to series or sinks.
     Retained,
     /// A late reading, whose own timestamp is older than the property's newest reading. It is passed to series and
-    /// sinks, and may raise an alarm, but does not change a property or end an alarm. If the node runs an earlier
-    /// release, the reading is not sent, and becomes a dead letter instead.
+    /// sinks, and may raise an alarm, but does not change a property or end an alarm.
     History,
     /// A reading whose own timestamp is unreadable, implausible, or from a clock that was set back, so its arrival time
-    /// is used instead. The reading may be stale, so it does not end an alarm immediately. If the node runs an earlier
-    /// release, the reading is not sent, and becomes a dead letter instead.
+    /// is used instead. The reading may be stale, so it does not end an alarm immediately.
     Redated,
 }
 

@@ -5,7 +5,7 @@
 //! can then create the twin. The back office can, since it has access to all sites.
 //!
 //! Deriving keys from the site instead would lock out existing fleets. The reservation is written when the twin is
-//! deleted, so that it also covers devices that earlier releases registered.
+//! deleted, so that it covers every registered device.
 
 use crate::command::TwinCommand;
 use crate::ids::{SiteId, TwinId};

@@ -183,9 +183,3 @@ impl ParsedQuery {
         Ok(Ok(members))
     }
 }
-
-/// Whether a condition reads a site's tags. Earlier releases cannot parse such a condition.
-pub fn reads_site_tags(condition: &str) -> bool {
-    let is_site_tag = |field: &TwinField| matches!(field, TwinField::SiteTag(_));
-    ParsedQuery::parse_condition(condition).is_ok_and(|query| query.fields.iter().any(is_site_tag))
-}

@@ -46,11 +46,6 @@ fn sort_key(part: &str) -> (&str, usize, &str) {
     (text, digits.len(), digits)
 }
 
-/// Whether a valid condition uses `VERSION()`. Storing such a condition needs the cluster feature `version-comparison`.
-pub fn compares_versions(condition: &str) -> bool {
-    any_comparison(condition, |comparison, _| matches!(comparison, QueryCondition::CompareVersions { .. }))
-}
-
 /// Returns a warning if a condition seems to compare versions as plain strings. `name` is the JSON member or option
 /// that holds the condition.
 pub fn text_order_warning(name: &str, condition: &str) -> Option<String> {

@@ -84,7 +84,8 @@ impl LeadershipHooks for GroupHosts {
         if before != 0 && before != lead.term {
             self.end_previous_leadership();
         }
-        if let Err(refusal) = self.directory.load_sealed_sites() {
+        let loaded = self.directory.load_sealed_sites().and_then(|()| self.directory.submit_missing_features(&lead));
+        if let Err(refusal) = loaded {
             // Do not start serving without the list of sealed sites, since a moving site could then be modified in two
             // cells.
             tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");

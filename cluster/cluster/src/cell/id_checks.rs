@@ -80,7 +80,7 @@ fn is_reserved(directory: &CellDirectory, twin: &TwinId, site: &SiteId) -> Resul
     }
 }
 
-/// Sends a check to a cell's leader. A leader of an earlier release answers [`Refusal::Invalid`].
+/// Sends a check to a cell's leader.
 #[boxed_future]
 async fn ask(
     local: &CellHandle,
@@ -203,13 +203,8 @@ pub(super) async fn take_unclaimable(
     }
 
     for (holder, ids) in by_holder {
-        let results = match ask(local, holder, IdCheck::Reserved, ids.clone()).await {
-            Ok(results) => results,
-            // A leader on an earlier release stores no reservations. Skip the check, so that new devices are not
-            // blocked until the upgrade completes.
-            Err(Refusal::Invalid { .. }) => continue,
-            Err(refusal) => vec![Err(refusal); ids.len()],
-        };
+        let results = ask(local, holder, IdCheck::Reserved, ids.clone()).await;
+        let results = results.unwrap_or_else(|refusal| vec![Err(refusal); ids.len()]);
         for ((twin, _), result) in ids.into_iter().zip(results) {
             let why = result
                 .map_or_else(|refusal| Some(Unclaimable::Refused(refusal)), |is| is.then_some(Unclaimable::Reserved));

@@ -5,8 +5,7 @@
 //! to its last commit.
 //!
 //! Transfers pause only while the backup takes its snapshots: a pause for the whole download would stop messages for
-//! minutes. If a cell's leader runs an earlier release that cannot pause transfers, a backup may miss or duplicate the
-//! devices and messages that pass between cells.
+//! minutes.
 
 use std::sync::Arc;
 

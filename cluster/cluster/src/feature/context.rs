@@ -10,7 +10,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use twin_consensus::LeaderHandle;
-use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::{CommandAnswer, TwinCommand};
@@ -22,8 +21,8 @@ use twin_core::refusal::Refusal;
 use twin_core::rows::{HomeRow, RowKind, decode};
 use twin_core::site::SiteGroup;
 use twin_core::twin::Twin;
+use twin_storage::GroupReader;
 use twin_storage::families::{Family, home};
-use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
 use super::SiteProfiles;
@@ -35,7 +34,6 @@ use crate::cell::events::SecurityEvent;
 use crate::cell::grains::load_many;
 use crate::cell::{CellHandle, read_histories};
 use crate::limits::{RETRY_SCAN_MS, SCAN_PERMIT_TIMEOUT, SCANS_MAX};
-use crate::registry::FeatureError;
 use crate::registry::directory::in_another_cell;
 use crate::registry::directory::unreadable;
 
@@ -142,18 +140,6 @@ impl FeatureContext {
     /// Never resolves: dropping the future ends all jobs.
     pub async fn supervise(&self, driver: impl Driver, wake: &Notify) {
         supervise(driver, wake, &self.cell.node.tasks).await;
-    }
-
-    /// Whether all nodes support a feature. Unlike [`Self::require`], this does not record the feature as in use.
-    pub fn supports(&self, feature: ClusterFeature) -> Result<bool, Refusal> {
-        Ok(self.cell.node.registry.node_table().node_lacking(feature)?.is_none())
-    }
-
-    /// Checks that all nodes support a feature; call this before writing the feature's rows. If nodes announce the
-    /// feature by name rather than by a format number, also records the feature's first use in the registry.
-    #[boxed_future]
-    pub async fn require(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
-        self.cell.registry().require_feature(feature).await
     }
 
     /// Writes an event to the audit log.
@@ -319,17 +305,6 @@ impl FeatureContext {
     /// The tags and time zones of sites.
     pub fn site_profiles(&self) -> SiteProfiles<'_> {
         SiteProfiles(self.cell.node.registry.reader())
-    }
-
-    /// Whether the cluster was created by a release that has the feature `coverage`. Call it on the first cell, which
-    /// stores that flag.
-    pub fn is_born_with_coverage(&self) -> Result<bool, Refusal> {
-        Ok(self.cell.directory.cluster()?.is_born_with_coverage)
-    }
-
-    /// Like [`Self::is_born_with_coverage`], for the feature `limits`.
-    pub fn is_born_with_limits(&self) -> Result<bool, Refusal> {
-        Ok(self.cell.directory.cluster()?.is_born_with_limits)
     }
 
     /// See [`crate::RegistryHandle::backup_history`].

@@ -15,7 +15,6 @@ use twin_consensus::LeaderHandle;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use super::context::FeatureContext;
@@ -30,11 +29,6 @@ use crate::rows::RowError;
 /// [`crate::CellHandle::feature`].
 #[async_trait]
 pub trait Feature: Sized + Send + 'static {
-    /// The cluster feature (a capability flag) that a node announces if it includes this `Feature`. The feature's [row
-    /// types](RowType) refer to this flag.
-    const CLUSTER_FEATURE: ClusterFeature;
-    /// Additional cluster features that nodes announce, for capabilities that later releases added to this `Feature`.
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[];
     /// The name that identifies [`Self::Request`] on the wire between nodes. Must be unique, and must never change.
     const REQUEST_NAME: &'static str;
     /// Timeout for a request to another node.
@@ -86,13 +80,13 @@ pub trait Feature: Sized + Send + 'static {
         Ok(())
     }
 
-    /// Converts one of the feature's rows during a restore or recovery, which raises all version numbers in the
-    /// cluster.
+    /// Converts a row during a restore or recovery, which raises all version numbers in the cluster. Returns other
+    /// features' rows unchanged.
     fn restore_row(_row_type: &RowType, value: Bytes, _raise: CounterRaise) -> Result<Bytes, RowError> {
         Ok(value)
     }
 
-    /// Removes the secrets from one of the feature's rows, for a backup without keys.
+    /// Removes the secrets from a row, for a backup without keys. Returns other features' rows unchanged.
     fn remove_secrets(_row_type: &RowType, value: Bytes) -> Result<Bytes, RowError> {
         Ok(value)
     }
@@ -112,7 +106,6 @@ type AnswerGateway = fn(FeatureContext, GatewayId, Bytes) -> BoxFuture<'static, 
 /// A [`Feature`] with its type erased.
 #[derive(Clone, Debug)]
 pub(crate) struct FeatureHooks {
-    pub(crate) cluster_features: Vec<ClusterFeature>,
     pub(crate) request_name: &'static str,
     pub(crate) lead: fn(FeatureContext, LeaderHandle) -> BoxFuture<'static, ()>,
     pub(crate) run_on_node: fn(FeatureContext) -> BoxFuture<'static, ()>,
@@ -130,7 +123,6 @@ impl Features {
     /// Adds a feature.
     pub fn with<F: Feature>(mut self) -> Self {
         self.hooks.push(FeatureHooks {
-            cluster_features: [&[F::CLUSTER_FEATURE], F::ADDED_FEATURES].concat(),
             request_name: F::REQUEST_NAME,
             lead: |cell, lead| cell.feature::<F>().lead(lead),
             run_on_node: |cell| cell.feature::<F>().run_on_node(),
@@ -159,39 +151,6 @@ impl Features {
     /// Returns the settings of type `S`, or its default value if none were added.
     pub fn settings<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
         self.settings.iter().find_map(|settings| settings.clone().downcast().ok()).unwrap_or_default()
-    }
-
-    /// The cluster feature names that a node with these features announces.
-    pub fn names(&self) -> Vec<String> {
-        let mut names = Vec::new();
-        // Two features may announce the same cluster feature name.
-        for name in self.supported().filter(|feature| feature.is_named()).map(|feature| feature.name().to_owned()) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        names
-    }
-
-    /// The supported cluster features: the flags of all registered `Feature`s, plus the named flags that the core
-    /// itself implements.
-    pub(crate) fn supported(&self) -> impl Iterator<Item = ClusterFeature> {
-        self.iter().flat_map(|hooks| hooks.cluster_features.iter().copied()).chain([
-            ClusterFeature::CELL_WITHIN,
-            ClusterFeature::REPLICA_MOVES,
-            ClusterFeature::NODE_LEAVING,
-            ClusterFeature::SHADOW_VERSIONS,
-        ])
-    }
-
-    /// Whether the core or one of these features handles this type of row.
-    pub fn handles(&self, row_type: &RowType) -> bool {
-        row_type.feature.is_none_or(|feature| feature == ClusterFeature::CELLS) || self.owner_of(row_type).is_some()
-    }
-
-    /// The feature that a type of row belongs to.
-    pub(crate) fn owner_of(&self, row_type: &RowType) -> Option<&FeatureHooks> {
-        self.iter().find(|hooks| row_type.feature.is_some_and(|feature| hooks.cluster_features.contains(&feature)))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &FeatureHooks> {

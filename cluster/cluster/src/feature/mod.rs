@@ -7,11 +7,10 @@
 //!
 //! # Requests
 //!
-//! Declare requests with [`requests!`](twin_core::requests), which pairs each request with its response type. Call
-//! [`require`](FeatureContext::require) before you send a write request with [`ask`](FeatureContext::ask).
-//! [`cell_of_site`](FeatureContext::cell_of_site) returns the cell to ask; if it returns `None`, ask the first cell. In
-//! [`Feature::answer`], call `confirm_committed` and `check_site` before using `reader`. A request may arrive twice, or
-//! late. For an example, see `tasks.rs` in `twin-changes`.
+//! Declare requests with [`requests!`](twin_core::requests), which pairs each request with its response type. Send them
+//! with [`ask`](FeatureContext::ask). [`cell_of_site`](FeatureContext::cell_of_site) returns the cell to ask; if it
+//! returns `None`, ask the first cell. In [`Feature::answer`], call `confirm_committed` and `check_site` before using
+//! `reader`. A request may arrive twice, or late. For an example, see `tasks.rs` in `twin-changes`.
 //!
 //! # Rows of a site
 //!

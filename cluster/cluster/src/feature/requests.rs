@@ -70,8 +70,7 @@ impl FeatureContext {
 ///
 /// # Errors
 /// [`Refusal::Unavailable`] if the response belongs to another kind of request, which is a bug. [`Refusal::Invalid`]
-/// would be misleading: the request may have taken effect, and callers interpret `Invalid` to mean that the peer runs
-/// an earlier release.
+/// would be misleading: the request may have taken effect.
 pub fn response_to<R: TypedRequest>(received: R::WireResponse) -> Result<R::Response, Refusal> {
     R::response(received).ok_or_else(|| {
         tracing::error!(request = std::any::type_name::<R>(), "received a response of the wrong type; this is a bug");
@@ -137,17 +136,17 @@ mod tests {
 
     /// The wire format of requests in the release built from commit d45e8361.
     #[derive(serde::Serialize)]
-    enum Released {
+    enum AsVariant {
         ChangeTask(CellId, Vec<u64>),
         WallClock,
     }
 
     #[test]
-    fn an_envelope_is_encoded_like_a_released_nodes_request() {
+    fn an_envelope_is_encoded_like_an_enum_variant() {
         let (cell, request) = (CellId::new(300), vec![1_u64, 2]);
-        let released = rmp_serde::to_vec(&Released::ChangeTask(cell, request.clone())).unwrap();
-        assert_eq!(rmp_serde::to_vec(&envelope("ChangeTask", cell, &request)).unwrap(), released);
-        assert_eq!(open_envelope(&released), Some(("ChangeTask", cell, &rmp_serde::to_vec(&request).unwrap()[..])));
-        assert_eq!(open_envelope(&rmp_serde::to_vec(&Released::WallClock).unwrap()), None);
+        let variant = rmp_serde::to_vec(&AsVariant::ChangeTask(cell, request.clone())).unwrap();
+        assert_eq!(rmp_serde::to_vec(&envelope("ChangeTask", cell, &request)).unwrap(), variant);
+        assert_eq!(open_envelope(&variant), Some(("ChangeTask", cell, &rmp_serde::to_vec(&request).unwrap()[..])));
+        assert_eq!(open_envelope(&rmp_serde::to_vec(&AsVariant::WallClock).unwrap()), None);
     }
 }

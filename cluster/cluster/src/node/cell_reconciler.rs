@@ -2,10 +2,7 @@
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use twin_consensus::boxed_future;
-use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
-use twin_core::refusal::Refusal;
-use twin_storage::Storage;
 use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
@@ -19,12 +16,6 @@ use crate::registry::cell_recovery::CellRecoveries;
 use crate::registry::directory::CellRow;
 
 impl NodeHandle {
-    /// Raises the storage format, so that earlier releases refuse to open this node's files.
-    pub(crate) async fn raise_format_for_cells(&self) -> Result<(), Refusal> {
-        let raised = self.storage.lock().as_ref().map(Storage::raise_format_for_cells).ok_or_else(owner_changed)?;
-        raised.await.map_err(|failure| Refusal::Unavailable { message: failure.to_string(), retry_after_ms: 10_000 })
-    }
-
     /// The leader of a further cell, according to this node's replica of that cell.
     pub(crate) fn known_leader(&self, cell: CellId) -> Option<ReplicaId> {
         match self.further_cell(cell)?.role() {
@@ -57,14 +48,13 @@ impl NodeHandle {
             }
 
             if !is_ready {
-                // A node that joined after the first further cell was created has not raised its storage format yet.
                 // Check the lineage first: if the cluster was recovered without this node, the node is about to be
                 // stopped, and must not start any cell.
                 let is_lineage_valid = match &self.peers {
                     Some(peers) => check_lineage(peers, registry).await.is_ok(),
                     None => true,
                 };
-                is_ready = is_lineage_valid && self.raise_format_for_cells().await.is_ok();
+                is_ready = is_lineage_valid && registry.missing_features().is_ok_and(|missing| missing.is_empty());
                 if !is_ready {
                     continue;
                 }

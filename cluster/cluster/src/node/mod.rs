@@ -6,14 +6,16 @@
 //! - [`stored`]: restoring and recovering from the files of a stopped node or a backup.
 
 mod address_conflict;
+pub(crate) mod bridge;
 mod cell_departure;
 mod cell_reconciler;
 mod cell_removal;
 mod cell_silence;
+mod cluster_version;
 mod handle;
 mod member;
 pub mod membership;
-mod old_directory;
+mod migration;
 mod options;
 mod peer_requests;
 pub(crate) mod profiles;

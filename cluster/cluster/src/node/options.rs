@@ -34,9 +34,6 @@ pub enum StartError {
     /// This node's lineage conflicts with that of other running nodes.
     #[error(transparent)]
     OtherLineage(#[from] LineageMismatch),
-    /// The cluster uses a feature that this release does not have.
-    #[error("the cluster uses the feature {0}, which this release does not support: install the cluster's release")]
-    UnsupportedFeature(String),
     /// The node has a replica of a cell that must stay within a zone, and was started outside that zone.
     #[error(
         "this node has a copy of cell (Raft group) {cell}, which must stay within {within}: start the node with a --zone in that region, or remove the \

@@ -18,7 +18,6 @@ use twin_storage::consensus::{LogId, ReplicaId};
 use super::handle::NodeHandle;
 use super::profiles::Announcement;
 use super::relay::RelayRequest;
-use crate::FeatureError;
 use crate::cell::gateways::GatewayRow;
 use crate::cell::sites::SiteRelease;
 use crate::cell::{CellReplica, FreedIdFloors, IdCheck, IdCheckResults, answer_id_check};
@@ -37,7 +36,7 @@ twin_core::requests! {
     /// A request from one member to another. Requests are idempotent, so they can be retried after a lost response.
     #[derive(Serialize, Deserialize)]
     pub(crate) enum MemberRequest, mod member_request {
-        /// Asks a node to raise its storage format, so that earlier releases refuse its files.
+        /// Sent by 0.4.0 before it adds a cell. Needs no work.
         RaiseFormat -> (),
         /// Asks the first cell's leader to record the zone of the node with this replica id.
         Zone { replica: ReplicaId, zone: String } -> (),
@@ -92,8 +91,8 @@ twin_core::requests! {
         RoundTrips -> Vec<(String, Duration)>,
         /// Asks a node for its wall-clock time.
         WallClock -> WallTime,
-        /// Asks the first cell's leader to record the first use of the named cluster feature.
-        EnableFeature(String) -> Result<(), FeatureError>,
+        /// Asks the first cell's leader for the row of a [named feature](super::bridge).
+        EnableFeature(String) -> Result<(), ()>,
         /// Asks the leader of `cell` whether each twin id belongs to a site other than the site it is paired with.
         CheckIds { cell: CellId, check: IdCheck, ids: Vec<(TwinId, SiteId)> } -> IdCheckResults,
         /// Tells the leader of a gateway's cell that the node with this replica id has redirected the gateway.
@@ -174,7 +173,7 @@ impl NodeHandle {
     #[boxed_future]
     pub(super) async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
-            MemberRequest::RaiseFormat => respond::<member_request::RaiseFormat>(&self.raise_format_for_cells().await),
+            MemberRequest::RaiseFormat => respond::<member_request::RaiseFormat>(&Ok(())),
             MemberRequest::Zone { replica, zone } => {
                 respond::<member_request::Zone>(&self.registry.node_table().set_zone(replica, zone).await)
             }
@@ -219,8 +218,8 @@ impl NodeHandle {
                     None => Err(owner_changed()),
                 })
             }
-            MemberRequest::EnableFeature(name) => {
-                respond::<member_request::EnableFeature>(&Ok(self.registry().enable_feature(&name).await))
+            MemberRequest::EnableFeature(_) => {
+                respond::<member_request::EnableFeature>(&self.first_cell().committed_before().await.map(Ok))
             }
             MemberRequest::Credential(gateway) => {
                 respond::<member_request::Credential>(&match self.led_cell_of_site(&gateway.site) {
@@ -307,10 +306,9 @@ pub(crate) fn encode_response<T: Serialize>(response: &Result<T, Refusal>) -> Ve
 mod tests {
     use super::*;
 
-    /// The named fields must stay in the same order as the fields of the tuple variants sent by earlier releases, such
-    /// as commit 645a0f67.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         let site = SiteId::default_site;
         let gateway = || GatewayId { site: SiteId::default_site(), name: "box".parse().unwrap() };
 

@@ -33,8 +33,8 @@ pub(crate) struct Announcement {
     distances: Distances,
 }
 
-/// A node's missing capabilities and its round-trip times to the zones. Nodes of earlier releases announce no profile,
-/// and are assumed to lack nothing.
+/// A node's missing capabilities and its round-trip times to the zones. A node that has announced no profile is assumed
+/// to lack nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeProfile {
     /// The capabilities that another node has and this node lacks.
@@ -63,27 +63,22 @@ impl NodeHandle {
     pub(crate) async fn profiles(&self) -> Result<BTreeMap<ReplicaId, NodeProfile>, Refusal> {
         let mut silences = self.peers.as_ref().map_or_default(PeerLinks::silences);
         silences.retain(|_, silence| *silence < NODE_OFFLINE_AFTER);
-        let ask = async |replica| match timeout(CELL_HEALTH_TIMEOUT, self.ask_node(replica, member_request::Profile))
-            .await
-            .ok()?
-        {
-            Ok(announcement) => Some((replica, Some(announcement))),
-            Err(Refusal::Invalid { .. }) => Some((replica, None)),
-            Err(_) => None,
+        let ask = async |replica| {
+            let asked = timeout(CELL_HEALTH_TIMEOUT, self.ask_node(replica, member_request::Profile));
+            Some((replica, asked.await.ok()?.ok()?))
         };
         let others = self.other_nodes().into_iter().map(|other| other.replica);
         let asked: Vec<_> = others.filter(|other| silences.contains_key(other)).map(ask).collect();
         let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-        answers.push((self.membership.own.replica, Some(self.announcement()?)));
+        answers.push((self.membership.own.replica, self.announcement()?));
 
-        let all: Abilities =
-            answers.iter().flat_map(|(_, answer)| answer).flat_map(|answer| answer.abilities.clone()).collect();
+        let all: Abilities = answers.iter().flat_map(|(_, answer)| answer.abilities.clone()).collect();
         let profile = |Announcement { abilities, distances }| NodeProfile {
             lacks: &all - &abilities,
             distances,
             is_missing: false,
         };
-        Ok(answers.into_iter().map(|(replica, answer)| (replica, answer.map_or_default(profile))).collect())
+        Ok(answers.into_iter().map(|(replica, answer)| (replica, profile(answer))).collect())
     }
 
     /// The sites of a cell that have had MQTT devices, according to its leader.

@@ -16,7 +16,7 @@ use crate::limits::{PEER_REQUEST_TIMEOUT, SILENT_AFTER};
 use crate::node::routing::NodeRole;
 
 /// A request to relay a [`MemberRequest`]. It is encoded like a variant of `MemberRequest`, but is a separate type so
-/// that relay requests cannot nest. Earlier releases respond with [`Refusal::Invalid`].
+/// that relay requests cannot nest.
 #[derive(Serialize, Deserialize)]
 pub(super) enum RelayRequest<R> {
     /// Forwards the enclosed request to the leader of the given cell.
@@ -40,7 +40,7 @@ impl NodeHandle {
                 continue;
             }
             match self.exchange(node.replica, &RelayRequest::Relay(cell, request)).await {
-                Err(Refusal::Unavailable { .. } | Refusal::Invalid { .. }) => {}
+                Err(Refusal::Unavailable { .. }) => {}
                 answer => return Some(answer),
             }
         }

@@ -24,8 +24,7 @@ pub struct RoundTrip {
 }
 
 impl NodeHandle {
-    /// Asks each node for its round-trip times. Omits nodes that do not respond, or whose release does not support the
-    /// request.
+    /// Asks each node for its round-trip times. Omits nodes that do not respond.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: the local registry cannot be read.

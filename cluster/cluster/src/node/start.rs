@@ -21,9 +21,10 @@ use twin_storage::consensus::{Raft, ReplicaId};
 use twin_storage::{Storage, StorageBudgets};
 
 use super::handle::{NodeHandle, SharedNodeState};
-use super::old_directory;
+use super::migration;
 use super::options::{ClusterOptions, StartError};
 use super::peer_requests::answer_peer;
+use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
 use crate::cell::store::CellStore;
 use crate::cell::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
@@ -36,7 +37,6 @@ use crate::node::zones::{Zone, is_within};
 use crate::registry::controller::{ControllerState, run_controller};
 use crate::registry::directory::{CellDirectory, ClusterRow, MemberRoster};
 use crate::registry::moves::{MoveSignals, drive_moves};
-use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {
     /// Starts the first cell, which holds the registry, on the current tokio runtime. Founds a new cluster if the
@@ -45,14 +45,6 @@ impl NodeHandle {
     pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
         let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
         let registry = stored.directory().clone();
-        let features = options.features.names();
-        if let Some(feature) = registry
-            .node_table()
-            .feature_missing_from(&features)
-            .map_err(|error| StartError::group("registry", error))?
-        {
-            return Err(StartError::UnsupportedFeature(feature));
-        }
         let joined = options.peers.as_ref().and_then(|peers| peers.joined.clone());
         let number = joined.as_ref().map_or(FOUNDING_REPLICA, |joined| joined.replica);
         check_zone(&registry, number, options.zone.as_ref())?;
@@ -86,7 +78,6 @@ impl NodeHandle {
             started_at: clock.wall(),
             options: options.peers.clone(),
             peers: peers.clone(),
-            features,
         };
         let membership =
             Membership::new(own, registry.clone(), roster.clone(), route.clone(), clock.clone(), stop.clone());
@@ -126,7 +117,7 @@ impl NodeHandle {
                 Some(failure) = failed => return Err(StartError::Storage(failure)),
             }
         } else if let Some(storage) = &*node.storage.lock() {
-            drop_old_directory(storage)?;
+            migration::drop_old_directory(storage)?;
         }
         node.start_background_tasks(first.raft_at_start()?);
         unwind.disarm();
@@ -189,8 +180,8 @@ impl NodeHandle {
 
         let storage = self.storage.lock().take();
         if let Some(storage) = &storage {
-            old_directory::migrate(storage, directory, clock.clone(), commits.clone()).await?;
-            drop_old_directory(storage)?;
+            migration::migrate(storage, directory, clock.clone(), commits.clone()).await?;
+            migration::drop_old_directory(storage)?;
         }
         *self.storage.lock() = storage;
 
@@ -208,11 +199,11 @@ impl NodeHandle {
 
         let me = self.membership.own_member();
         let life = leading_bytes(&random_bytes(&*options.random));
-        retry_while_disk_is_full(budgets, || {
-            directory.node_table().settle(&me, &self.membership.own.features, life, clock.wall())
-        })
-        .await
-        .map_err(StartError::Founding)?;
+        let settle = || async {
+            directory.node_table().settle(&me, life, clock.wall()).await?;
+            directory.node_table().raise_version().await
+        };
+        retry_while_disk_is_full(budgets, settle).await.map_err(StartError::Founding)?;
 
         // `wait_for` cannot fail, because this handle keeps the channel's sender alive.
         let _ = self.first_cell().roles().wait_for(NodeRole::is_active).await;
@@ -270,7 +261,8 @@ impl NodeHandle {
         }
 
         tasks.spawn(membership.clone().enable_voting(raft.clone()));
-        tasks.spawn(self.clone().announce_zone());
+        self.first_cell().spawn_until_stopped(self.clone().announce_zone());
+        self.first_cell().spawn_until_stopped(self.clone().follow_version());
         tasks.spawn(self.clone().reconcile_cells());
         self.first_cell().spawn_until_stopped(self.first_cell().while_leading(drive_moves));
         self.first_cell().spawn_until_stopped(self.first_cell().while_leading(run_controller));
@@ -319,10 +311,6 @@ async fn start_peer_links(
         check_lineage(peers, registry).await?;
     }
     Ok(must_ask)
-}
-
-fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
-    storage.drop_group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))
 }
 
 /// Runs an essential startup step, and retries it while the disk is full: only an operator can free space, so failing
@@ -375,11 +363,11 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         last_cell: 0,
         highest_span: 0,
         open_changes: OpenChanges::NONE,
-        is_born_with_coverage: true,
+        unused_1: true,
         backups: crate::BackupHistory::default(),
         balances: false,
         preferred: None,
-        is_born_with_limits: true,
+        unused_2: true,
     }
 }
 

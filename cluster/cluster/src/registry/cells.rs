@@ -6,16 +6,12 @@ use futures_util::future::try_join_all;
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
 use super::cell_recovery::ReplicaStanding;
-use super::features::FeatureError;
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
 use crate::limits::{CELL_NAME_BYTES_MAX, CELLS_CHECK_INTERVAL, HANDOVER_STEP_TIMEOUT, VOTERS_MAX};
-use crate::node::member_request;
-use crate::node::membership::ClusterMember;
 use crate::node::membership::changes::NodeChangeError;
 use crate::node::membership::overview::{NodeState, NodeView};
 use crate::node::routing::NodeRole;
@@ -125,9 +121,6 @@ impl RegistryHandle {
     /// Adds a further cell with three voters. Its leader is the node `near`, or else the node that leads the fewest
     /// cells. With `within`, only nodes in that zone ever get a replica. Must be called on the first cell's leader.
     /// Resolves when the cell has a leader, or after a timeout.
-    ///
-    /// **Invariant:** once a cell is added, releases that predate cells refuse to open any node's files. Such a release
-    /// would lead the first cell without checking claims.
     pub async fn add_cell(
         &self,
         name: &str,
@@ -144,36 +137,6 @@ impl RegistryHandle {
 
         let within = within.map_or("", Zone::as_str);
         let voters = self.voters_near(near, within).await?;
-        // Validate before the irreversible steps below, so that a refused request does not prevent downgrading the
-        // nodes.
-        self.node.registry.new_cell(name.to_owned(), voters.clone())?;
-
-        if !within.is_empty() {
-            // An earlier release would drop the `within` restriction from the cell's row.
-            self.require_feature(ClusterFeature::CELL_WITHIN).await.map_err(|error| match error {
-                FeatureError::Refusal(refusal) => NodeChangeError::Refused(refusal),
-                too_old @ FeatureError::NodesTooOld { .. } => NodeChangeError::Needed(too_old.to_string()),
-            })?;
-        }
-
-        let others = self.node.other_nodes();
-        self.node.raise_format_for_cells().await?;
-        for ClusterMember { name, replica, .. } in &others {
-            let raised: Result<(), Refusal> = self.node.ask_node(*replica, member_request::RaiseFormat).await;
-            raised.map_err(|refusal| {
-                let message = format!(
-                    "node {name} did not confirm that it supports multiple cells, as every node must: bring it back \
-                     online, or upgrade it ({refusal})"
-                );
-                NodeChangeError::Needed(message)
-            })?;
-        }
-
-        // If some nodes run a release without replica moves, the cell is still added, and its replicas never move.
-        if let Err(FeatureError::Refusal(refusal)) = self.require_feature(ClusterFeature::REPLICA_MOVES).await {
-            return Err(refusal.into());
-        }
-
         let row = self.node.registry.add_cell(name.to_owned(), voters, within.to_owned()).await?;
         let is_led = || matches!(self.node.role_in(row.cell), NodeRole::Active | NodeRole::Standby { active: Some(_) });
         let led = async { while !is_led() && self.node.first_cell().pause(CELLS_CHECK_INTERVAL / 10).await {} };

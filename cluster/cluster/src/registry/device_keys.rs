@@ -5,8 +5,8 @@ use std::time::Duration;
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{ClusterFeature, RowChange};
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
@@ -33,12 +33,6 @@ impl RegistryHandle {
     pub async fn rotate_device_master_key(&self, overlap: Duration) -> Result<WallTime, Refusal> {
         let writing = self.node.registry.writing().await?;
         let cluster = self.node.registry.cluster()?;
-        if let Some(node) = self.node.registry.node_table().node_lacking(ClusterFeature::DEVICE_KEY_ROTATION)? {
-            let message = format!(
-                "node {node} runs a release that cannot keep old device keys valid during a rotation: upgrade it first"
-            );
-            return Err(Refusal::Invalid { message });
-        }
         let until = self.node.clock.wall().plus(overlap);
         let former_device_key = cluster.device_master_key.map(|key| FormerDeviceKey { key, until });
         let row = ClusterRow { device_master_key: Some(self.random_key()?), former_device_key, ..cluster };

@@ -1,5 +1,7 @@
 //! The handle to the registry.
 
+use twin_core::refusal::Refusal;
+
 use crate::node::NodeHandle;
 
 /// The handle to the registry. Reads use the local replica, unless documented otherwise. Changes must be made on the
@@ -13,5 +15,11 @@ impl RegistryHandle {
     /// The cluster's lineage, which increases with each restore or recovery.
     pub fn lineage(&self) -> u64 {
         self.node.registry.lineage()
+    }
+
+    /// The cluster's version. A row, frame or enum variant that version N brings may be written only once this is at
+    /// least N.
+    pub fn version(&self) -> Result<u32, Refusal> {
+        self.node.registry.node_table().version()
     }
 }

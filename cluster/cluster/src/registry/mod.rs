@@ -13,7 +13,6 @@ mod cells;
 pub(crate) mod controller;
 mod device_keys;
 pub(crate) mod directory;
-mod features;
 pub(crate) mod fleet;
 mod handle;
 pub(crate) mod health;
@@ -24,6 +23,5 @@ mod removal;
 mod tokens;
 
 pub use cells::CellView;
-pub use features::FeatureError;
 pub use handle::RegistryHandle;
 pub use removal::Departure;

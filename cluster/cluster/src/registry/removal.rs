@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use tokio::sync::MutexGuard;
 use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::consensus::{NodeId, ReplicaId};
 
 use super::controller::{CellReport, fetch_report};
@@ -159,10 +158,6 @@ impl RegistryHandle {
                 )));
             }
 
-            self.require_feature(ClusterFeature::NODE_LEAVING).await?;
-            if self.has_further_cells() {
-                self.require_feature(ClusterFeature::REPLICA_MOVES).await?;
-            }
             self.set_leaving(name, true, |removal| removal.check_enough_stay(may_leave_two)).await?;
         }
 

@@ -20,7 +20,7 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::Family;
-use twin_storage::{FORMAT_READ, Storage, StorageOptions};
+use twin_storage::{FORMAT_VERSION, Storage, StorageOptions};
 use twin_testkit::{until, wait_for};
 use twin_wires::PartitionKind;
 
@@ -40,7 +40,7 @@ async fn fourth(three: &Three) -> (Member, JoinedCluster) {
     let (token, _) =
         led(&handles(&three.nodes), async |leads| leads.registry().invite_node(ca.clone(), None).await.map_err(again))
             .await;
-    let (joined, files) = three.nodes[0].admit(&token, "n4", directory.path(), wire, FORMAT_READ).await.unwrap();
+    let (joined, files) = three.nodes[0].admit(&token, "n4", directory.path(), wire, FORMAT_VERSION).await.unwrap();
     for (name, content) in files {
         std::fs::write(directory.path().join(name), content).unwrap();
     }

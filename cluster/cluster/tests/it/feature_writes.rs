@@ -13,8 +13,8 @@ use twin_core::clock::SystemClock;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, DirectoryDisk, RowChange};
-use twin_testkit::{until, wait_for};
+use twin_storage::{DirectoryDisk, RowChange};
+use twin_testkit::until;
 
 const ROW: &RowType = &RowType::CONTENT_RATE;
 
@@ -29,7 +29,6 @@ struct WriterState {
 
 #[async_trait]
 impl Feature for Writer {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named("writer");
     const REQUEST_NAME: &'static str = "Writer";
 
     type State = WriterState;
@@ -57,9 +56,6 @@ async fn a_write_that_began_before_its_site_was_deleted_leaves_no_row() {
     let peers = peers(directory.path(), socket, socket);
     let node = Member::start_with(features().with::<Writer>(), clock, disk, directory, "n1", peers).await;
     let (cell, Writer(writer)) = (node.cluster.feature_context(), node.cluster.feature::<Writer>());
-    wait_for("the row may be written", async || cell.require(ClusterFeature::CONTENT_RATES).await, Result::is_ok)
-        .await
-        .unwrap();
 
     let site = SiteId::new("store").unwrap();
     let key = ROW.site_prefix(None, &site);

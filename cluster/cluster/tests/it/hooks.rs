@@ -12,8 +12,8 @@ use twin_core::command::{HookRequest, HookRequestClass, Precondition, TwinComman
 use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
 use twin_core::refusal::Refusal;
 use twin_core::twin::{HookedTurn, Twin};
+use twin_storage::RowChange;
 use twin_storage::families::Family;
-use twin_storage::{ClusterFeature, RowChange};
 
 const NAMES: [&str; 2] = ["outer", "inner"];
 
@@ -33,7 +33,6 @@ impl<const AT: usize> Counter<AT> {
 
 #[async_trait]
 impl<const AT: usize> Feature for Counter<AT> {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named(NAMES[AT]);
     const REQUEST_NAME: &'static str = NAMES[AT];
 
     type State = ();

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use twin_changes::ChangeError;
-use twin_changes::Changes;
+use twin_cluster::membership::NodeStopReason;
 use twin_cluster::membership::joining::JoinError;
-use twin_cluster_harness::changes::{id, plan};
+use twin_cluster::rows::encode;
 use twin_cluster_harness::nodes::{Member, free};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
-use twin_storage::{DirectoryDisk, FORMAT_VERSION};
+use twin_storage::families::feature;
+use twin_storage::{DirectoryDisk, FORMAT_VERSION, RowChange};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
@@ -49,15 +49,24 @@ async fn join_token_expires_after_an_hour_and_refuses_nodes_with_an_older_format
     for _ in 0..2 {
         assert!(second().await.is_ok());
     }
-    // `n2` joined as a node of the previous release, which could not resume a bulk change, so the change is refused.
-    let change =
-        first.cluster.feature::<Changes>().start(&id("prices"), plan("tags.a = 1", r#"{"price": 2}"#), "t").await;
-    assert_eq!(change, Err(ChangeError::NodesTooOld("n2".to_owned())));
     let refused = third(FORMAT_VERSION - 1).await;
     assert!(refused.contains("install the cluster's release"), "{refused}");
     clock.by_ms.store(3_601_000, Ordering::Relaxed);
     let refused = third(FORMAT_VERSION).await;
     assert!(refused.contains("has expired"), "{refused}");
     assert!(second().await.is_ok(), "a member needs no token");
+    first.cluster.node().shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_new_cluster_has_the_newest_version_and_a_node_stops_at_a_later_one() {
+    let first = Member::found(&TestNetwork::new().unwrap()).await;
+    assert_eq!(first.cluster.registry().version(), Ok(FORMAT_VERSION));
+
+    let version = FORMAT_VERSION + 1;
+    let row = RowChange::put(feature::FAMILY, feature::VERSION, encode(&[version]));
+    first.cluster.feature_context().lead().unwrap().commit_rows(vec![row]).await.unwrap();
+    let reason = first.cluster.node().given_up().wait_for(Option::is_some).await.unwrap().clone();
+    assert_eq!(reason, Some(NodeStopReason::NewerCluster { version }));
     first.cluster.node().shutdown().await;
 }

@@ -183,8 +183,8 @@ async fn replay_resumes_after_an_event_id_across_leader_changes() {
     let back = world.cluster.observe(Some(Ok(first.id))).await;
     assert!(back.reset.is_some() && back.missed.is_empty());
     assert_eq!(replayed(&world, "label", back.heard.unwrap()).await, (vec![2, 3, 4, 5], false));
-    // An event id cannot be mapped to a position in the stored events if an earlier release or another cluster issued
-    // it, or if it is ahead of the log, as after a disk rollback.
+    // An event id cannot be mapped to a position in the stored events if it lacks that position, if another cluster
+    // issued it, or if it is ahead of the log, as after a disk rollback.
     let kept = first.id.kept.unwrap();
     let of_another = StoredEventCursor { life: !kept.life, ..kept };
     let to_come = StoredEventCursor { no: EventNo { term: kept.no.term + 100, ..kept.no }, ..kept };

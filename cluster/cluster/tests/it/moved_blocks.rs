@@ -7,9 +7,9 @@ use twin_cluster_harness::cells::{add_cell, leader};
 use twin_cluster_harness::moves::{Cells, led, new_site};
 use twin_cluster_harness::nodes::Three;
 use twin_core::ids::SiteId;
+use twin_storage::RowChange;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, RowChange};
-use twin_testkit::{until, wait_for};
+use twin_testkit::until;
 
 const BLOCKS: RowType = RowType::SERIES_BLOCK;
 
@@ -32,11 +32,6 @@ async fn series_blocks_changed_during_a_site_move_arrive_and_a_cancelled_copy_is
     let three = Three::start().await;
     add_cell(&three, "berlin", 1).await;
     let cells = Cells::of(&three).await;
-    let require = async || {
-        let first = &cells.first[leader(&cells.first, |_| true).await];
-        first.registry().require_feature(ClusterFeature::SERIES_BLOCKS).await.is_ok()
-    };
-    wait_for("all nodes support blocks", require, |is_in_use| *is_in_use).await;
     for case in ["undisturbed", "new-leader", "cancelled"] {
         let site = SiteId::new(case).unwrap();
         new_site(&cells.first, &site).await;

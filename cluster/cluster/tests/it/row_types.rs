@@ -2,7 +2,6 @@
 //! with their owner.
 
 use bytes::Bytes;
-use twin_cluster::FeatureError;
 use twin_cluster::rows::encode;
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, leader};
@@ -16,7 +15,6 @@ use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::will::Will;
-use twin_storage::ClusterFeature;
 use twin_storage::RowChange;
 use twin_storage::families::{RowOwner, RowType, SiteLocator};
 use twin_testkit::wait_for;
@@ -42,15 +40,6 @@ fn present(cell: &CellHandle) -> Vec<&'static str> {
 /// type, builds a sample row from the type's declaration.
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
-    // Retry, because a node that has just joined announces its features only after a short delay.
-    let require = async || {
-        cell.registry().require_feature(ClusterFeature::AUTOMATION).await?;
-        cell.registry().require_feature(ClusterFeature::SERIES_BLOCKS).await
-    };
-    let is_announced = |result: &Result<(), FeatureError>| !matches!(result, Err(FeatureError::NodesTooOld { .. }));
-    if let Err(FeatureError::Refusal(refusal)) = wait_for("all nodes support automation", require, is_announced).await {
-        return Err(refusal);
-    }
     cell.sites().put_site(&site, EnrolmentPolicy::Open).await?;
     if rows(cell, &RowType::GATEWAY).is_empty() {
         cell.sites().add_gateway(&site, &GatewayName::new("g").unwrap(), None).await?;

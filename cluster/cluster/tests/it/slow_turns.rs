@@ -17,7 +17,7 @@ use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{HookedTurn, Twin};
 use twin_core::value::Value;
-use twin_storage::{ClusterFeature, RowChange};
+use twin_storage::RowChange;
 use twin_transports::server::SubmittedMessage;
 
 const NAME: &str = "slow";
@@ -32,7 +32,6 @@ struct Slow(Arc<Turns>);
 
 #[async_trait]
 impl Feature for Slow {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named(NAME);
     const REQUEST_NAME: &'static str = NAME;
 
     type State = ();

@@ -201,8 +201,7 @@ impl PeerLinks {
         self.open_to_node(TrafficKind::Nodes, to, PeerRequest::Condition(condition)).await.map(drop)
     }
 
-    /// The disk conditions that other nodes reported recently. Nodes of earlier releases report no condition, or report
-    /// it only to the active node.
+    /// The disk conditions that other nodes reported recently.
     pub fn conditions(&self) -> BTreeMap<ReplicaId, DiskCondition> {
         let mut conditions = self.inner.conditions.lock();
         conditions.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_CONDITION_TTL);
@@ -268,7 +267,7 @@ impl PeerLinks {
         let header =
             PeerStreamHeader { life: self.inner.nodes.life(), group: group.get(), from: self.inner.me, to, ask };
         match header.ask {
-            // `DeviceConnectionInfo` gains fields between releases, and the active node may run an earlier release, so
+            // `DeviceConnectionInfo` may gain fields, so
             // encode it with field names.
             PeerRequest::Device(_) => wire::write_named(&mut send, &header).await?,
             _ => wire::write(&mut send, &header).await?,

@@ -49,7 +49,7 @@ mod tests {
 
     use super::*;
 
-    /// Decodes the bytes of a released node, given in hex, and checks that they are encoded the same way again.
+    /// Decodes the bytes that 0.4.0 sends, given in hex, and checks that they are encoded the same way again.
     fn round_trip<T: Serialize + DeserializeOwned>(hex: &str) -> T {
         let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_keep_their_released_encoding() {
+    fn messages_keep_their_encoding() {
         round_trip::<VoteResponse<TypeConfig>>("9392920702c3c3920609");
         round_trip::<AppendEntriesRequest<TypeConfig>>(
             "9492920702c39206099292920609a5426c616e6b9292060981aa4d656d626572736869709291910282029204a0039205a0c0",

@@ -1,7 +1,7 @@
 //! Requests between nodes other than Raft's: one request and its response per stream. Their content is opaque to this
 //! crate.
 //!
-//! A traced request is followed by a second frame with its `traceparent`, which earlier releases do not read.
+//! A traced request is followed by a second frame with its `traceparent`.
 
 use std::io;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl PeerLinks {
         let (mut send, mut recv) = opened.inspect_err(|_| span.fail("no-response"))?;
         wire::write(&mut send, question).await?;
         if let Some(context) = span.context() {
-            // A node of an earlier release may have responded and stopped the stream already.
+            // The node may have responded and stopped the stream already.
             drop(wire::write(&mut send, &context.to_string()).await);
         }
         send.finish().map_err(io::Error::other)?;

@@ -81,9 +81,9 @@ record! {
         /// Whether the disk has space for writes, and has had space for some time.
         pub has_room: bool,
         /// The recent peak of the median log write latency (write and fsync), in microseconds. `None` if the node has
-        /// written too little to measure it, or runs an earlier release.
+        /// written too little to measure it.
         pub log_round_us: Option<u64> = None,
-        /// Whether the disk has space at this moment. `None` if the node runs an earlier release.
+        /// Whether the disk has space at this moment. `None` if that is unknown.
         pub has_room_now: Option<bool> = None,
         /// True if a log write or its fsync has been running for so long that the disk may be hung.
         pub hangs: bool = false,
@@ -195,28 +195,5 @@ pub(super) async fn unless_abandoned(
         biased;
         done = work => done,
         _ = stopped => Err(io::ErrorKind::ConnectionAborted.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    record! {
-        /// `DiskCondition` as the previous release defines it.
-        #[derive(Debug, PartialEq)]
-        struct Before {
-            has_room: bool,
-        }
-    }
-
-    #[test]
-    fn disk_condition_is_compatible_with_the_previous_release_both_ways() {
-        let now = DiskCondition { has_room: true, log_round_us: Some(300), has_room_now: Some(false), hangs: true };
-        let read: Before = rmp_serde::from_slice(&rmp_serde::to_vec(&now).unwrap()).unwrap();
-        assert_eq!(read, Before { has_room: true });
-        let read: DiskCondition = rmp_serde::from_slice(&rmp_serde::to_vec(&read).unwrap()).unwrap();
-        let expected = DiskCondition { has_room: true, log_round_us: None, has_room_now: None, hangs: false };
-        assert!(read == expected && read.takes_writes());
     }
 }

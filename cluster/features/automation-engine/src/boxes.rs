@@ -11,7 +11,6 @@ use twin_automation::store::{
     SubmittedEdit, SyncResponse, TwinPresence, Verdict,
 };
 use twin_automation::{Definitions, TwinFields, TwinRequest, TwinResponse, twin_request};
-use twin_cluster::FeatureError;
 use twin_cluster::feature::response_to;
 use twin_cluster::feature::{Devices, Tokens};
 use twin_cluster::security::SecurityEvent;
@@ -24,7 +23,6 @@ use twin_core::json::to_compact;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
-use twin_storage::ClusterFeature;
 use twin_storage::families::Family;
 
 use crate::feature::Automation;
@@ -161,14 +159,9 @@ impl Automation {
             }
             (BoxRequest::Edits(edits), mut policy) => {
                 // A restore can lose the policy. Fall back to the default policy, which overrules each edit in its
-                // twin's turn, so that the edit is recorded. Skip this if automation is unused: a box must not enable
-                // it, since that would prevent a downgrade.
+                // twin's turn, so that the edit is recorded. While automation is unused, the edit cannot be recorded.
                 if policy.is_none() && definitions.revision > 0 {
-                    match self.cell.require(ClusterFeature::STORE_EDITS).await {
-                        Ok(()) => policy = Some(EditPolicy::default()),
-                        Err(FeatureError::NodesTooOld { .. }) => {}
-                        Err(FeatureError::Refusal(refusal)) => return Err(refusal),
-                    }
+                    policy = Some(EditPolicy::default());
                 }
 
                 // Bring this node's copy of the registry up to date, so that a token that was just revoked or created

@@ -78,7 +78,7 @@ impl Batch<'_> {
     pub(crate) fn record_departure(&mut self, site: &SiteId, twin: &TwinId, mut departure: Box<Departure>) {
         let latest = self.departures(site, twin).next();
         if let Some((_, mut before)) = latest {
-            // Find an unused number for the previous departure, since release 0.2.0 does not number departures.
+            // Find an unused number for the previous departure, since a stored departure may lack one.
             while self.get::<RecordRow>(&key(site, twin, Some(before.number))).is_some() {
                 before.number += 1;
             }

@@ -5,12 +5,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use twin_automation::{Coverage, Definitions, Rule, Sink, invalid};
-use twin_automation::{
-    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
-};
+use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Item, ItemContent, SinkTarget, StoredDefinition};
+use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
-use twin_cluster::{FIRST_CELL, FeatureError};
 use twin_consensus::WriteGuard;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId};
@@ -19,10 +16,10 @@ use twin_core::request::TypedRequest;
 use twin_core::value::Value;
 use twin_runner::Code;
 use twin_sinks::{Delivery, SendError, SinkClient};
+use twin_storage::RowChange;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, RowChange};
 
-use crate::feature::{Automation, Request, Response, SINK_TLS, request};
+use crate::feature::{Automation, Request, Response, request};
 use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
 use crate::sink_target::take_target;
@@ -60,7 +57,7 @@ impl Automation {
         name: &DefinitionName,
         body: Value,
         draft: Draft<'_>,
-    ) -> Result<PutOutcome, FeatureError> {
+    ) -> Result<PutOutcome, Refusal> {
         let runtime = self.leader()?.runtime;
         let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
             (kind == DefinitionKind::Sink).then(|| take_target(&runtime, body, old)).transpose()
@@ -77,7 +74,7 @@ impl Automation {
         body: Value,
         draft: Draft<'_>,
         take_secrets: impl Fn(&mut Value, Option<&StoredDefinition>) -> Result<Option<SinkTarget>, Refusal>,
-    ) -> Result<PutOutcome, FeatureError> {
+    ) -> Result<PutOutcome, Refusal> {
         let put = |set: &mut DefinitionSet| {
             let old = set.get(kind, name).cloned();
             let mut body = body.clone();
@@ -94,133 +91,14 @@ impl Automation {
         };
 
         if let Some(set) = draft {
-            let mut next = set.clone();
-            let outcome = put(&mut next)?;
-            next.enable_coverage(self.coverage_for(&next, &outcome.definition)?);
-            *set = next;
-            return Ok(outcome);
+            return put(set);
         }
 
-        // Dry run first, so that an invalid request enables no cluster feature, which would prevent a downgrade to an
-        // earlier release.
-        let mut set = self.definitions().await?;
-        let tried = put(&mut set)?;
-        let coverage = self.coverage_for(&set, &tried.definition)?;
-
-        if tried.definition.needs_limits() || coverage == Coverage::Limits {
-            self.cell.require(ClusterFeature::LIMITS).await?;
-        }
-        if kind == DefinitionKind::Sink && SinkFormat::of(&tried.definition.body)? == SinkFormat::Heartbeat {
-            self.cell.require(ClusterFeature::HEARTBEAT).await?;
-        }
-        if kind == DefinitionKind::Sink && SinkOAuth::of(&tried.definition.body)?.is_some() {
-            self.cell.require(ClusterFeature::MAIL_OAUTH).await?;
-        }
-        if tried.definition.compares_versions() {
-            self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
-        }
-        // An earlier release cannot read the member `run`, whatever its value.
-        if tried.definition.has_member("run") {
-            self.cell.require(ClusterFeature::STORE_EDITS).await?;
-        }
-        if tried.definition.has_member("required") || coverage != Coverage::Off {
-            self.cell.require(ClusterFeature::COVERAGE).await?;
-        }
-        if tried.definition.has_member("create") {
-            self.cell.require(ClusterFeature::TEMPLATE_CREATE).await?;
-        }
-        if tried.definition.has_exceptions() {
-            self.cell.require(ClusterFeature::CHAIN_EXCEPTIONS).await?;
-        }
-        if tried.definition.has_wording() {
-            self.cell.require(ClusterFeature::MANAGERS).await?;
-        }
-        if tried.definition.has_member("except") {
-            self.cell.require(ClusterFeature::POLICY_EXCEPT).await?;
-        }
-        if tried.definition.uses_blocks() || tried.definition.has_watch() {
-            self.cell.require(ClusterFeature::RECORD).await?;
-            self.cell.require(ClusterFeature::SERIES_BLOCKS).await?;
-        }
-        if tried.definition.reads_site_profile() {
-            self.cell.require(ClusterFeature::SITE_PROFILES).await?;
-        }
-        if kind == DefinitionKind::Template {
-            self.cell.require(ClusterFeature::TEMPLATES).await?;
-        }
-        if tried.definition.has_messages() {
-            self.cell.require(ClusterFeature::MESSAGES).await?;
-        }
-        if tried.definition.has_stored_readings() {
-            self.cell.require(ClusterFeature::STORED_READINGS).await?;
-        }
-        if matches!(kind, DefinitionKind::Role | DefinitionKind::SignIn) {
-            self.cell.require(ClusterFeature::PEOPLE).await?;
-        }
-        if kind == DefinitionKind::Policy || Definitions::compile(&set)?.sinks.iter().any(Sink::is_for_policies) {
-            self.cell.require(ClusterFeature::NOTIFICATION).await?;
-        }
-        if kind == DefinitionKind::Sink && SinkTls::of(&tried.definition.body)? != SinkTls::default() {
-            self.cell.require(SINK_TLS).await?;
-        }
-
-        self.cell.require(ClusterFeature::AUTOMATION).await?;
-        let outcome = self
-            .edit(|set| {
-                let outcome = put(set)?;
-                set.enable_coverage(coverage);
-                Ok(outcome)
-            })
-            .await?;
-
+        let outcome = self.edit(put).await?;
         if kind == DefinitionKind::Sink {
             self.tell_cells(|| request::RetrySink(outcome.definition.number)).await;
         }
         Ok(outcome)
-    }
-
-    /// The highest level of coverage that all nodes support.
-    pub fn possible_coverage(&self) -> Result<Coverage, Refusal> {
-        Ok(if self.cell.supports(ClusterFeature::LIMITS)? { Coverage::Limits } else { Coverage::Explicit })
-    }
-
-    /// Enables coverage, including the alarms of binding limits if all nodes support them. Returns the resulting
-    /// coverage level.
-    pub async fn enable_coverage(&self) -> Result<Coverage, FeatureError> {
-        let coverage = self.possible_coverage()?;
-        self.cell.require(ClusterFeature::AUTOMATION).await?;
-        self.cell.require(ClusterFeature::COVERAGE).await?;
-        if coverage == Coverage::Limits {
-            self.cell.require(ClusterFeature::LIMITS).await?;
-        }
-
-        let enable = |set: &mut DefinitionSet| {
-            set.enable_coverage(coverage);
-            Ok(set.coverage)
-        };
-        Ok(self.edit(enable).await?)
-    }
-
-    /// Returns the coverage level to enable when the definition `put` is stored. In a new cluster, coverage starts with
-    /// the first alarm rule or binding limit. Refuses a definition with a watch unless limits are enabled.
-    fn coverage_for(&self, set: &DefinitionSet, put: &StoredDefinition) -> Result<Coverage, Refusal> {
-        let mut coverage = Coverage::Off;
-
-        if set.coverage == Coverage::Off && matches!(put.kind, DefinitionKind::Rule | DefinitionKind::Template) {
-            let definitions = Definitions::compile(set)?;
-            let has_alarm = definitions.rules.iter().any(Rule::has_alarm);
-            if self.cell.is_born_with_limits()? && self.cell.supports(ClusterFeature::LIMITS)? {
-                coverage = if has_alarm || definitions.has_binding_limit() { Coverage::Limits } else { coverage };
-            } else if has_alarm && self.cell.is_born_with_coverage()? && self.cell.supports(ClusterFeature::COVERAGE)? {
-                coverage = Coverage::Automatic;
-            }
-        }
-
-        if put.has_watch() && set.coverage.max(coverage) < Coverage::Limits {
-            let message = "a watch needs limits to be enabled: upgrade all nodes, and run `twinctl coverage enable`";
-            return Err(invalid("/properties", message));
-        }
-        Ok(coverage)
     }
 
     /// Removes a definition. Returns whether it existed.
@@ -265,9 +143,8 @@ impl Automation {
     }
 
     /// Activates automation in the cluster and in this cell, unless it is already active.
-    pub async fn activate(&self) -> Result<(), FeatureError> {
+    pub async fn activate(&self) -> Result<(), Refusal> {
         if !self.leader()?.runtime.is_active() {
-            self.cell.require(ClusterFeature::AUTOMATION).await?;
             self.cell.ask::<Self, _>(FIRST_CELL, request::Activate).await?;
             self.refresh().await?;
         }
@@ -290,7 +167,7 @@ impl Automation {
         self.leader()?.runtime.refresh()
     }
 
-    /// Changes the definitions, and notifies all cells. The automation cluster feature must already be enabled.
+    /// Changes the definitions, and notifies all cells.
     pub(crate) async fn edit<T>(
         &self,
         change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,

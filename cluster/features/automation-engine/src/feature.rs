@@ -13,7 +13,6 @@ use twin_consensus::LeaderHandle;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use crate::alarm_list::{AlarmPage, AlarmQuery};
@@ -87,31 +86,8 @@ impl Automation {
     }
 }
 
-/// The cluster feature for sinks with `ca` or `clientCertificate`, which earlier releases cannot read.
-pub(crate) const SINK_TLS: ClusterFeature = ClusterFeature::named("sink-tls");
-
 #[async_trait]
 impl Feature for Automation {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[
-        ClusterFeature::STORE_EDITS,
-        ClusterFeature::BEHAVIOURS,
-        ClusterFeature::SERIES_BLOCKS,
-        SINK_TLS,
-        ClusterFeature::SITE_PROFILES,
-        ClusterFeature::RECORD,
-        ClusterFeature::HEARTBEAT,
-        ClusterFeature::MAIL_OAUTH,
-        ClusterFeature::TEMPLATES,
-        ClusterFeature::COVERAGE,
-        ClusterFeature::MANY_REMINDERS,
-        ClusterFeature::POLICY_EXCEPT,
-        ClusterFeature::TEMPLATE_CREATE,
-        ClusterFeature::CHAIN_EXCEPTIONS,
-        ClusterFeature::MANAGERS,
-        ClusterFeature::LIMITS,
-        ClusterFeature::STORED_READINGS,
-    ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
 
@@ -138,7 +114,7 @@ impl Feature for Automation {
                 }
             }
         };
-        tokio::join!(poll, self.cell.supervise(leader.clone(), &leader.runtime.signals.jobs));
+        tokio::join!(poll, self.migrate(), self.cell.supervise(leader.clone(), &leader.runtime.signals.jobs));
     }
 
     async fn answer(self, request: Request) -> Result<Response, Refusal> {
@@ -205,9 +181,9 @@ impl Feature for Automation {
 mod tests {
     use super::*;
 
-    /// The named fields must keep the order of the tuple variants sent by earlier releases, such as commit 645a0f67.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             Request::Deliver { site: SiteId::default_site(), messages: Vec::new() },
             Request::Adopt { sink: 1, items: Vec::new() },

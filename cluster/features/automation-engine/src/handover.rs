@@ -78,15 +78,7 @@ async fn hand_over_alarms(leader: &Leader, site: &SiteId) -> Result<(), Refusal>
             if items.is_empty() {
                 continue;
             }
-            match leader.cell.ask::<Automation, _>(FIRST_CELL, request::Adopt { sink, items }).await {
-                // `Invalid` means that the first cell's leader runs an earlier release, which does not know this
-                // request.
-                Err(refusal @ Refusal::Invalid { .. }) => {
-                    tracing::warn!(%site, %refusal, "discarding the undelivered alarm messages of a deleted site");
-                    return Ok(());
-                }
-                response => drop(response?),
-            }
+            leader.cell.ask::<Automation, _>(FIRST_CELL, request::Adopt { sink, items }).await?;
         }
     }
     Ok(())

@@ -81,7 +81,7 @@ pub(crate) struct BlockKey {
 pub(crate) fn parse_block(key: &[u8]) -> Result<BlockKey, Refusal> {
     let parsed = after_site(key).split_first_chunk().and_then(|(series, rest)| {
         let (block, twin) = rest.split_first_chunk()?;
-        // In release 0.2.0, the key of a block from a twin's earlier incarnation has a slash and the incarnation after
+        // The stored key of a block from a twin's earlier incarnation may have a slash and the incarnation after
         // the twin id.
         let twin = twin_id(twin.split(|byte| *byte == b'/').next()?)?;
         Some(BlockKey { series: u64::from_be_bytes(*series), number: u32::from_be_bytes(*block), twin })

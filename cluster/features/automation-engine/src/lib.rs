@@ -58,6 +58,7 @@ mod handover;
 mod jobs;
 mod keys;
 pub mod limits;
+mod migration;
 mod outages;
 mod preview;
 mod queues;

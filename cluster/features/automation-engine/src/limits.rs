@@ -225,9 +225,6 @@ pub const DEPARTURE_AHEAD_MAX: Duration = Duration::from_secs(10);
 pub const SWAPS_MAX: usize = 8;
 /// How long the notification feature's list of undelivered steps stays valid. The list is renewed every few seconds.
 pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);
-/// How long the leader caches the finding that some node is too old for the many-reminders feature. Long enough to
-/// rerun the turn that needed the feature.
-pub const NODES_TOO_OLD_KEPT: Duration = Duration::from_secs(5);
 /// Maximum time for which a round waits for other cells on behalf of one of its twins. After that, the request
 /// continues in the background, and the twin is retried.
 pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);

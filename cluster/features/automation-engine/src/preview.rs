@@ -62,10 +62,6 @@ impl Automation {
 
         let ask = |cell| self.cell.ask::<Self, _>(cell, request::Preview(rule.clone()));
         let mut all = RulePreview { warnings: rule.text_order_warnings(), ..RulePreview::default() };
-        if rule.runs_in_store() && rule.compares_versions() {
-            let warning = "a box of an earlier release skips a store rule with VERSION() in `when` or `until`: upgrade the boxes first";
-            all.warnings.push(warning.to_owned());
-        }
 
         for part in try_join_all(self.cell.cell_ids()?.into_iter().map(ask)).await? {
             (all.matches, all.holds_now, all.unknown) =
@@ -84,7 +80,9 @@ impl Automation {
     }
 
     pub(crate) async fn own_preview(&self, rule: StoredDefinition) -> Result<RulePreview, Refusal> {
-        let rule = Definitions::compile(&DefinitionSet { all: vec![rule], ..DefinitionSet::default() })?;
+        let mut set = DefinitionSet::default();
+        set.all.push(rule);
+        let rule = Definitions::compile(&set)?;
         let rule = rule.with_sites(&site_lookup(&self.leader()?.runtime.context)).rules.pop();
         let rule = rule.ok_or_else(owner_changed)?;
         self.cell.confirm_committed().await?;

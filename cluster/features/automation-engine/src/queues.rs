@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_row_of_an_earlier_release_is_read() {
+    fn a_queue_row_without_its_optional_fields_is_read() {
         let row: QueueRow = keys::parse(&encode(&[7, 1, 3, 2, 200, 100, 5, 4])).unwrap();
         assert_eq!((row.reported, row.has_critical_alarm(), row.dropped_at), (4, false, None));
     }

@@ -27,7 +27,7 @@ use crate::keys::{self, FAMILY};
 use crate::limits::{EXPIRY_INTERVAL, NOTES_MAX, PAGE, RECORD_BYTES_MAX, RECORD_KEEP_MS, RECORD_TRIM_BYTES};
 
 /// The reserved alarm number under which notes about a twin's removal from alarm rules are stored. No alarm has this
-/// number, so earlier releases skip these entries.
+/// number.
 pub(crate) const REMOVAL_NUMBER: u64 = 0;
 /// The reserved alarm number under which notes about a change of a twin's limit, offset or site are stored. No alarm
 /// has this number.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
@@ -53,8 +52,6 @@ pub(crate) struct Runtime {
     pub(crate) edit_tokens: tokio::sync::Mutex<CachedEditTokens>,
     pub(crate) signals: Signals,
     pub(crate) behaviours: Behaviours,
-    /// Whether the cluster allows many reminders, and the monotonic time at which that cached result expires.
-    pub(crate) many_reminders: Mutex<(bool, Duration)>,
 }
 
 /// Notifications that wake the actors.
@@ -90,7 +87,6 @@ impl Runtime {
             edit_tokens: tokio::sync::Mutex::default(),
             signals: Signals::default(),
             behaviours: Behaviours::default(),
-            many_reminders: Mutex::default(),
         };
         runtime.refresh()?;
         Ok(runtime)
@@ -231,11 +227,6 @@ impl Environment for Runtime {
 
     fn departures_after(&self, site: &SiteId, twin: &TwinId, at: WallTime) -> Option<twin_automation::LaterDepartures> {
         Batch::new(self).departures_after(site, twin, at)
-    }
-
-    fn has_many_reminders(&self) -> Option<bool> {
-        let (is_allowed, until) = *self.many_reminders.lock();
-        (self.context.clock.monotonic() < until).then_some(is_allowed)
     }
 
     fn filter_refused(&self) {

@@ -4,12 +4,11 @@
 //! counters numbers their entries.
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
-use twin_cluster::FeatureError;
 use twin_cluster::rows::encode;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, RowChange};
 
 use crate::batch::Batch;
 use crate::feature::Automation;
@@ -24,11 +23,9 @@ impl Automation {
     }
 
     /// Changes a site's edit policy, and returns it.
-    pub async fn change_edit_policy(&self, site: &SiteId, change: PolicyChange) -> Result<EditPolicy, FeatureError> {
-        // Check the site first, so that a request for an unknown site enables no cluster feature, which would prevent a
-        // downgrade to an earlier release.
+    pub async fn change_edit_policy(&self, site: &SiteId, change: PolicyChange) -> Result<EditPolicy, Refusal> {
+        // Check the site first, so that a request for an unknown site does not activate automation.
         self.stored_edit_policy(site).await?;
-        self.cell.require(ClusterFeature::STORE_EDITS).await?;
         self.activate().await?;
         let runtime = self.leader()?.runtime;
         let key = keys::of_site(&RowType::EDIT_POLICY, site);
@@ -41,7 +38,7 @@ impl Automation {
         let policy = runtime.write(write).await?;
         // A refused change commits nothing, so confirm the leadership before answering, as a read does.
         runtime.lead.confirmed().await?;
-        Ok(policy?)
+        policy
     }
 
     /// Lists a site's latest edits, or only the overruled ones, the newest first.

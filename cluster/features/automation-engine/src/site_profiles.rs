@@ -5,15 +5,15 @@
 
 use serde::{Deserialize, Serialize};
 use twin_automation::{beyond, invalid};
+use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
-use twin_cluster::{FIRST_CELL, FeatureError};
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteProfile;
 use twin_core::value::{Members, Value};
+use twin_storage::RowChange;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, RowChange};
 
 use crate::feature::{Automation, request};
 use crate::keys::{self, FAMILY};
@@ -29,8 +29,8 @@ pub struct ProfileChange {
     time_zone: Option<String>,
     /// The idempotency key. An edit that repeats a key changes nothing.
     key: Option<String>,
-    /// The edit of the calendar. Not serialized when `None`, because earlier releases refuse an additional field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The edit of the calendar.
+    #[serde(default)]
     calendar: Option<CalendarChange>,
 }
 
@@ -115,16 +115,6 @@ fn time_zone(given: &Value) -> Result<String, Refusal> {
 }
 
 impl Automation {
-    /// Enables the cluster features that the edit needs, unless they are already enabled. Call this before the request
-    /// changes anything else.
-    pub async fn require_site_profiles(&self, change: &ProfileChange) -> Result<(), FeatureError> {
-        if change.calendar.is_some() {
-            self.cell.require(ClusterFeature::CHAIN_EXCEPTIONS).await?;
-        }
-        self.cell.require(ClusterFeature::SITE_PROFILES).await?;
-        self.cell.require(ClusterFeature::AUTOMATION).await
-    }
-
     /// Edits a site's profile. May be called in any cell. When this returns, all reachable cells use the new profile.
     pub async fn change_site_profile(&self, site: &SiteId, change: ProfileChange) -> Result<(), Refusal> {
         self.cell.ask::<Self, _>(FIRST_CELL, request::ChangeProfile { site: site.clone(), change }).await

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde::ser::SerializeMap as _;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use twin_automation::Sink;
 use twin_core::ids::DefinitionName;
@@ -22,7 +21,7 @@ use crate::queues::QueueRow;
 use crate::sweep::unswept_sites;
 
 /// The state of automation in one cell.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CellStatus {
     /// The revision of the definitions that the cell uses.
@@ -32,10 +31,8 @@ pub struct CellStatus {
     /// The sinks.
     pub sinks: Vec<SinkStatus>,
     /// See [`Automation::undelivered`].
-    #[serde(default)]
     pub undelivered: Option<Vec<UndeliveredSteps>>,
     /// The latest coverage audit; `None` if no audit has run yet, or the next audit is overdue.
-    #[serde(default)]
     pub audit: Option<AuditStatus>,
 }
 
@@ -75,21 +72,8 @@ record! {
     }
 }
 
-/// Serializes as a map, for the same reason as [`SinkStatus`].
-impl Serialize for CellStatus {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(5))?;
-        map.serialize_entry("revision", &self.revision)?;
-        map.serialize_entry("sites_to_sweep", &self.sites_to_sweep)?;
-        map.serialize_entry("sinks", &self.sinks)?;
-        map.serialize_entry("undelivered", &self.undelivered)?;
-        map.serialize_entry("audit", &self.audit)?;
-        map.end()
-    }
-}
-
 /// The state of a sink in one cell.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SinkStatus {
     /// The sink's name.
@@ -103,7 +87,6 @@ pub struct SinkStatus {
     /// The latest error, and the time at which deliveries began to fail.
     pub failure: Option<(String, WallTime)>,
     /// Set if an item was dropped within the last day. Only [`Automation::status`] fills in this field.
-    #[serde(default)]
     pub drops: Option<SinkDrops>,
 }
 
@@ -117,20 +100,6 @@ record! {
         pub last_at: WallTime,
         /// The reason for the latest drop; `None` if an earlier leader dropped the item.
         pub reason: Option<String>,
-    }
-}
-
-/// Serializes as a map, because earlier releases skip a map's unknown keys, but refuse an array with extra fields.
-impl Serialize for SinkStatus {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(6))?;
-        map.serialize_entry("name", &self.name)?;
-        map.serialize_entry("queued_items", &self.queued_items)?;
-        map.serialize_entry("queued_bytes", &self.queued_bytes)?;
-        map.serialize_entry("dropped_items", &self.dropped_items)?;
-        map.serialize_entry("failure", &self.failure)?;
-        map.serialize_entry("drops", &self.drops)?;
-        map.end()
     }
 }
 
@@ -251,47 +220,4 @@ fn recent_drops(Leader { cell, runtime }: &Leader) -> Result<BTreeMap<Definition
     let since = cell.clock().wall().minus_ms(DROP_SHOWN_MS);
     drops.retain(|_, drops| drops.last_at > since);
     Ok(drops)
-}
-
-#[cfg(test)]
-mod tests {
-    use twin_cluster::rows::encode;
-
-    use super::*;
-
-    /// The sink status as the release at commit d63ce038 encodes and decodes it.
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Released {
-        name: DefinitionName,
-        queued_items: u64,
-        queued_bytes: u64,
-        dropped_items: u64,
-        failure: Option<(String, WallTime)>,
-    }
-
-    #[test]
-    fn a_cell_status_passes_between_releases() {
-        #[derive(Debug, PartialEq, Serialize, Deserialize)]
-        struct ReleasedCell {
-            revision: u64,
-            sites_to_sweep: u64,
-            sinks: Vec<Released>,
-        }
-        let released = ReleasedCell { revision: 1, sites_to_sweep: 2, sinks: Vec::new() };
-        let mut status: CellStatus = keys::parse(&encode(&released)).unwrap();
-        assert_eq!(status.undelivered.replace(Vec::new()), None);
-        assert_eq!(keys::parse::<ReleasedCell>(&encode(&status)).unwrap(), released);
-        assert_eq!(keys::parse::<CellStatus>(&encode(&status)).unwrap().undelivered, Some(Vec::new()));
-    }
-
-    #[test]
-    fn a_sink_status_passes_between_releases() {
-        let failure = Some(("status 500".to_owned(), WallTime::new(4)));
-        let released =
-            Released { name: "ops".parse().unwrap(), queued_items: 1, queued_bytes: 2, dropped_items: 3, failure };
-        let mut status: SinkStatus = keys::parse(&encode(&released)).unwrap();
-        status.drops = Some(SinkDrops { total: 5, last_at: WallTime::new(6), reason: None });
-        assert_eq!(keys::parse::<Released>(&encode(&status)).unwrap(), released);
-        assert_eq!(keys::parse::<SinkStatus>(&encode(&status)).unwrap().drops, status.drops);
-    }
 }

@@ -2,26 +2,19 @@
 //!
 //! If `limit` is set, twins outside that site are treated as missing.
 
-use std::time::Duration;
-
 use twin_automation::Note;
 use twin_automation::{
     AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse, twin_request,
 };
-use twin_cluster::FeatureError;
 use twin_cluster::feature::response_to;
-use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::request::TypedRequest;
-use twin_storage::ClusterFeature;
 
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
-use crate::jobs::Leader;
-use crate::limits::NODES_TOO_OLD_KEPT;
 use crate::record::with_notes;
 
 /// The size that admission control charges for each request: the size of a reminder with the largest payload.
@@ -66,17 +59,12 @@ impl Automation {
         twin: &TwinId,
         limit: Option<&SiteId>,
         reminder: NewReminder,
-    ) -> Result<SavedReminder, FeatureError> {
+    ) -> Result<SavedReminder, Refusal> {
         if !self.is_active()? {
             self.reminders(twin, limit).await?;
             self.activate().await?;
         }
-        let mut response = self.ask_twin(twin, limit, twin_request::PutReminder(reminder.clone())).await?;
-        if response.is_none() {
-            self.leader()?.require_many_reminders().await?;
-            response = self.ask_twin(twin, limit, twin_request::PutReminder(reminder)).await?;
-        }
-        let (reminder, is_created) = response.ok_or_else(owner_changed)?;
+        let (reminder, is_created) = self.ask_twin(twin, limit, twin_request::PutReminder(reminder)).await?;
         Ok(SavedReminder { reminder, is_created })
     }
 
@@ -100,7 +88,7 @@ impl Automation {
         twin: &TwinId,
         limit: Option<&SiteId>,
         AlarmCommand { action, selector, by, text }: AlarmCommand,
-    ) -> Result<Option<ListedAlarm>, FeatureError> {
+    ) -> Result<Option<ListedAlarm>, Refusal> {
         if !self.is_active()? {
             self.reminders(twin, limit).await?;
             let open = self.own_alarms(AlarmQuery { twin: Some(twin.clone()), ..AlarmQuery::default() }).await?.alarms;
@@ -109,7 +97,6 @@ impl Automation {
             }
             self.activate().await?;
         }
-        self.require_notes(&text).await?;
         let acted = self.ask_twin(twin, limit, twin_request::Alarm { action, selector, by, text }).await?;
         Ok(acted
             .map(|(site, alarm)| with_notes(self.cell.reader(), ListedAlarm { site, twin: Some(twin.clone()), alarm })))
@@ -121,8 +108,7 @@ impl Automation {
         &self,
         site: &SiteId,
         AlarmCommand { action, selector, by, text }: AlarmCommand,
-    ) -> Result<Option<ListedAlarm>, FeatureError> {
-        self.require_notes(&text).await?;
+    ) -> Result<Option<ListedAlarm>, Refusal> {
         let runtime = self.leader()?.runtime;
         let act = |batch: &mut Batch<'_>| {
             self.cell.check_site_is_open(site)?;
@@ -133,10 +119,6 @@ impl Automation {
         // answering, as a read does.
         runtime.lead.confirmed().await?;
         Ok(alarm?.map(|alarm| with_notes(self.cell.reader(), ListedAlarm { site: site.clone(), twin: None, alarm })))
-    }
-
-    async fn require_notes(&self, text: &str) -> Result<(), FeatureError> {
-        if text.is_empty() { Ok(()) } else { self.cell.require(ClusterFeature::RECORD).await }
     }
 
     fn is_active(&self) -> Result<bool, Refusal> {
@@ -154,19 +136,5 @@ impl Automation {
     {
         let answer = self.cell.call(twin, request.into_wire().command(), REQUEST_BYTES, limit).await?;
         response_to::<R>(TwinResponse::decode(&answer)?)
-    }
-}
-
-impl Leader {
-    /// Enables the cluster feature for many reminders if all nodes support it. Caches the result for the twins' turns
-    /// either way.
-    pub(crate) async fn require_many_reminders(&self) -> Result<(), Refusal> {
-        let known = match self.cell.require(ClusterFeature::MANY_REMINDERS).await {
-            Ok(()) => (true, Duration::MAX),
-            Err(FeatureError::NodesTooOld { .. }) => (false, self.cell.clock().monotonic() + NODES_TOO_OLD_KEPT),
-            Err(FeatureError::Refusal(refusal)) => return Err(refusal),
-        };
-        *self.runtime.many_reminders.lock() = known;
-        Ok(())
     }
 }

@@ -3,9 +3,6 @@
 //! **Invariant:** a device is called at most once. Its row is committed as `Calling` before the call is made, and only
 //! a waiting twin is called. If the node fails or the site moves before the outcome is committed, the row stays
 //! `Calling`, and counts as unknown.
-//!
-//! An earlier release sends a job's payload with its members sorted, and `null` as an empty message. It also ignores
-//! the job's connect timeout, and so does not wait for offline devices.
 
 use std::time::Duration;
 

@@ -10,7 +10,6 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
 use twin_core::value::Value;
-use twin_storage::ClusterFeature;
 
 use crate::confirmation::ConfirmationRules;
 use crate::feature::Changes;
@@ -32,19 +31,6 @@ pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
     }
     ConfirmationRules::parse(&plan.options)?;
     Ok(())
-}
-
-/// The cluster features that all nodes must support before the plan is stored.
-pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
-    let compares_versions = plan.conditions().any(|(_, condition)| twin_query::compares_versions(condition));
-    let features = [
-        (plan.options.has_gates(), ClusterFeature::WAVE_GATES),
-        (compares_versions, ClusterFeature::VERSION_COMPARISON),
-        (plan.conditions().any(|(_, condition)| twin_query::reads_site_tags(condition)), ClusterFeature::SITE_PROFILES),
-        (plan.needs_payload_text(), ClusterFeature::JOB_PAYLOADS),
-        (plan.options.has_prefetch_or_conditions(), ClusterFeature::ROLLOUT_OPTIONS),
-    ];
-    features.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
 }
 
 /// Checks one line of a change's list of twins. A line must not set an AWS job, because a restore looks only at a
@@ -170,22 +156,5 @@ mod tests {
             assert_eq!(check_plan(&plan).is_err(), is_wrapped, "{tags} {desired}");
             assert_eq!(check_plan(&ChangePlan { job: Some(AzureJobFields::default()), ..plan }), Ok(()));
         }
-    }
-
-    #[test]
-    fn each_option_that_an_earlier_release_would_mishandle_requires_its_feature() {
-        const CONDITION: &str = "VERSION(tags.v) < '1.9'";
-        let required = |edit: fn(&mut ChangePlan)| {
-            let mut plan = plan();
-            edit(&mut plan);
-            required_features(&plan).into_iter().map(ClusterFeature::name).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(required(|_| {}), "");
-        assert_eq!(required(|plan| plan.options.soak_ms = 1), "wave-gates");
-        assert_eq!(required(|plan| plan.options.needs_approval = true), "wave-gates");
-        assert_eq!(required(|plan| plan.targets = ChangeTargets::Where(CONDITION.to_owned())), "version-comparison");
-        let both = "version-comparison rollout-options";
-        assert_eq!(required(|plan| plan.options.applied_if = Some(CONDITION.to_owned())), both);
-        assert_eq!(required(|plan| plan.options.failed_if = Some(CONDITION.to_owned())), both);
     }
 }

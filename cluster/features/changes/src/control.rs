@@ -10,9 +10,8 @@ use twin_core::ids::ChangeId;
 use twin_core::limits::CHANGE_ID_BYTES_MAX;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
-use crate::checks::{check_plan, required_features};
+use crate::checks::check_plan;
 use crate::feature::Changes;
 use crate::limits::{CHANGES_OPEN_MAX, LIST_ABANDONED_AFTER_MS};
 use crate::model::{
@@ -30,14 +29,10 @@ impl Changes {
     /// [`Refusal::Invalid`] for an invalid plan.
     #[boxed_future]
     pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
-        self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();
         check_plan(&plan)?;
         if self.change_row(id)?.is_none() {
             self.check_contents(&plan).await?;
-        }
-        for feature in required_features(&plan) {
-            self.cell.require(feature).await?;
         }
 
         let lead = self.cell.lead()?;
@@ -241,7 +236,6 @@ impl Changes {
     /// # Errors
     /// `ChangeError::NotFound`, [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::start`].
     pub async fn revert(&self, id: &ChangeId, by: &str) -> Result<(ChangeView, bool), ChangeError> {
-        self.cell.require(ClusterFeature::CHANGES).await?;
         // Fails if the change does not exist.
         let reverted = self.get(id).await?.plan;
         if reverted.method.is_some() {

@@ -11,7 +11,6 @@ use twin_consensus::LeaderHandle;
 use twin_core::ids::SiteId;
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use crate::driver::ChangeDriver;
@@ -29,14 +28,6 @@ pub struct Changes {
 
 #[async_trait]
 impl Feature for Changes {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CHANGES;
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[
-        ClusterFeature::LIST_KEYS,
-        ClusterFeature::JOB_PAYLOADS,
-        ClusterFeature::ROLLOUT_OPTIONS,
-        ClusterFeature::WAVE_GATES,
-        ClusterFeature::VERSION_COMPARISON,
-    ];
     const REQUEST_NAME: &'static str = "ChangeTask";
     const REQUEST_TIMEOUT: Duration = CHANGE_TASK_TIMEOUT;
 

@@ -22,8 +22,7 @@ use crate::model::ChangeRow;
 impl Changes {
     /// Returns the order for a change that starts now. The caller must hold the lock on the changes' rows.
     pub(crate) fn next_order(&self) -> Result<ChangeOrder, Refusal> {
-        // The wall clock is only a fallback that keeps orders increasing if the counter was lost: after a recovery, or
-        // under a leader of an earlier release.
+        // The wall clock is only a fallback that keeps orders increasing if the counter was lost, as after a recovery.
         let now = ChangeOrder::new(self.cell.clock().wall().get().max(0).cast_unsigned());
         Ok(OpenChangeRange(&self.cell).get()?.latest.next().max(now))
     }

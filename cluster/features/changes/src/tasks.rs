@@ -79,7 +79,7 @@ twin_core::requests! {
         Prefetch(PrefetchOrder) -> BTreeMap<SiteId, SitePrefetch> { Prefetched(progress) => progress },
         /// End the prefetch of this change in all sites.
         EndPrefetch(ChangeId) -> () { Prefetched(_) => () },
-        /// Patch a batch of twins in each of several sites. A node of an earlier release refuses this task.
+        /// Patch a batch of twins in each of several sites.
         PatchSites(Box<PatchOrder>) -> Vec<SiteCursor> { PatchedSites(unfinished) => unfinished },
         /// Count like [`Self::CountBy`], for a wave that waits at a gate: an offline device does not count as having
         /// confirmed content.
@@ -185,9 +185,9 @@ impl Changes {
 mod tests {
     use super::*;
 
-    /// The named fields must keep the order of the tuple variants sent by earlier releases, such as commit 645a0f67.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             ChangeTaskDone::Counted { tallies: vec![ChangeTwinCounts::default()], late: Vec::new() },
             ChangeTaskDone::Outcomes { outcomes: Vec::new(), next: None },

@@ -1,11 +1,9 @@
 //! Views of changes for callers.
 
 use serde::{Deserialize, Serialize};
-use twin_cluster::FeatureError;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::model::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, ChangeTwinCounts, PauseReason, SiteChangeShare};
@@ -175,22 +173,4 @@ pub enum ChangeError {
     /// The limit of open changes is reached.
     #[error("the limit of {CHANGES_OPEN_MAX} unfinished changes is reached: wait for one to finish, or cancel one")]
     TooMany,
-    /// A node runs a release that does not support bulk changes.
-    #[error("node {0} runs a release that does not support bulk changes: upgrade it first")]
-    NodesTooOld(String),
-    /// A node runs a release that would ignore one of the change's options, or fail on it.
-    #[error(transparent)]
-    OptionUnsupported(FeatureError),
-}
-
-impl From<FeatureError> for ChangeError {
-    fn from(error: FeatureError) -> Self {
-        match error {
-            FeatureError::Refusal(refusal) => Self::Refusal(refusal),
-            FeatureError::NodesTooOld { node, feature } if feature == ClusterFeature::CHANGES.name() => {
-                Self::NodesTooOld(node)
-            }
-            too_old @ FeatureError::NodesTooOld { .. } => Self::OptionUnsupported(too_old),
-        }
-    }
 }

@@ -26,7 +26,7 @@ struct SiteQueue {
     /// This queue's share of the method calls that may be in flight.
     calls_max: usize,
     /// Set after a step for several sites was refused, so that the next step covers only one site. The sites may be in
-    /// different cells by now, or their cell's leader may run an earlier release.
+    /// different cells by now.
     steps_one_site: bool,
     /// A warning that the first site is stuck has been logged.
     has_warned: bool,

@@ -11,7 +11,6 @@ use twin_consensus::LeaderHandle;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_transports::frames::content::{DeliveryRequest, FEATURE_NAME, GatewayWants, SitePlan, decode, encode};
 use twin_transports::limits::{CONTENT_GATEWAYS_MAX, CONTENT_PREFETCH_MAX, CONTENT_WANTS_MAX};
 
@@ -72,7 +71,6 @@ impl Drop for Leadership<'_> {
 
 #[async_trait]
 impl Feature for ContentDelivery {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CONTENT_RATES;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
 
     type State = DeliveryState;

@@ -6,13 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use twin_cluster::FeatureError;
 use twin_cluster::rows::{decode, encode, unreadable};
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::families::RowType;
-use twin_storage::{ClusterFeature, RowChange};
 
 use crate::feature::{ContentDelivery, SiteDelivery};
 use crate::limits::{BUFFERS_MAX, NODE_RATE_DEFAULT, PACING_CREDIT, PACING_DELAY_MAX, RATE_MIN};
@@ -64,23 +63,20 @@ fn key(site: &SiteId) -> Bytes {
 
 impl ContentDelivery {
     /// Limits a site to `rate` bytes a second; 0 pauses, and `None` removes the limit.
-    pub async fn set_rate(&self, site: &SiteId, rate: Option<u64>) -> Result<(), FeatureError> {
+    pub async fn set_rate(&self, site: &SiteId, rate: Option<u64>) -> Result<(), Refusal> {
         if rate.is_some_and(|rate| (1..RATE_MIN).contains(&rate)) {
             let message = format!(
                 "the bandwidth limit for content downloads must be 0 (paused), or at least {RATE_MIN} bytes a second"
             );
-            return Err(Refusal::Invalid { message }.into());
+            return Err(Refusal::Invalid { message });
         }
 
-        // Return early if the rate is unchanged, since enabling the cluster feature would prevent a downgrade to an
-        // earlier release.
         self.cell.confirm_committed().await?;
         self.cell.check_site(site)?;
         if self.stored_rate(site)? == rate {
             return Ok(());
         }
 
-        self.cell.require(ClusterFeature::CONTENT_RATES).await?;
         let this = self.clone();
         let site = site.clone();
         // Write in a task, so that the lock is held until the commit ends even if the caller is cancelled.
@@ -95,7 +91,7 @@ impl ContentDelivery {
             lead.commit_rows(vec![row]).await
         });
 
-        Ok(written.await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))?)
+        written.await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))
     }
 
     /// Reads a site's rate limit from the rows applied on this node.

@@ -3,7 +3,6 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
-use twin_cluster::FeatureError;
 use twin_core::content::ContentId;
 use twin_core::refusal::Refusal;
 
@@ -29,18 +28,6 @@ pub enum ContentError {
     /// A twin, a rule or a change names the content.
     #[error("content {0} is still referenced by a twin, a rule or a change; remove the reference first")]
     InUse(ContentId),
-    /// A node runs a release that does not support contents.
-    #[error("{0}")]
-    NodesTooOld(String),
-}
-
-impl From<FeatureError> for ContentError {
-    fn from(error: FeatureError) -> Self {
-        match error {
-            FeatureError::Refusal(refusal) => Self::Refused(refusal),
-            FeatureError::NodesTooOld { .. } => Self::NodesTooOld(error.to_string()),
-        }
-    }
 }
 
 impl From<io::Error> for ContentError {

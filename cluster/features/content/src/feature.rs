@@ -13,7 +13,6 @@ use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_consensus::LeaderHandle;
 use twin_core::content::ContentId;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use crate::counters::ContentCounters;
 use crate::error::{ContentError, unavailable};
@@ -77,7 +76,6 @@ impl Default for ContentState {
 
 #[async_trait]
 impl Feature for Contents {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CONTENT;
     const REQUEST_NAME: &'static str = "Content";
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
 

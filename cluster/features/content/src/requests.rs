@@ -105,9 +105,9 @@ impl Contents {
 mod tests {
     use super::*;
 
-    /// The fields are in the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         let content = ContentId::new([1; 32]);
         let row = Box::new(ContentInfo {
             id: content,

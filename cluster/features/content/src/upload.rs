@@ -11,7 +11,6 @@ use twin_cluster::FIRST_CELL;
 use twin_cluster::feature::Nodes;
 use twin_core::content::{CHUNK_BYTES, CONTENT_BYTES_MAX, ContentId};
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use crate::error::{ContentError, invalid, unavailable};
 use crate::feature::Contents;
@@ -69,7 +68,6 @@ impl Contents {
         self.catch_up().await?;
         let reservation = self.reserve(id, size_bytes)?;
         let writer = Some(self.create_file(id, size_bytes).await?);
-        self.cell.require(ClusterFeature::CONTENT).await?;
 
         let contents = self.clone();
         Ok(ContentUpload {

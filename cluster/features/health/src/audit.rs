@@ -90,10 +90,10 @@ impl CellAudit {
     }
 }
 
-/// Returns the sites whose `opens` date has passed, or none if limits are disabled. Does blocking I/O.
-fn opened_sites(Auditor { cell, definitions, .. }: &Auditor) -> Result<BTreeSet<SiteId>, Refusal> {
+/// Returns the sites whose `opens` date has passed. Does blocking I/O.
+fn opened_sites(Auditor { cell, .. }: &Auditor) -> Result<BTreeSet<SiteId>, Refusal> {
     let now = cell.clock().wall();
-    let profiles = if definitions.has_limits { cell.site_profiles().all()? } else { Vec::new() };
+    let profiles = cell.site_profiles().all()?;
 
     let opened = profiles.into_iter().filter(|(_, SiteProfile { calendar, .. })| {
         calendar.settings.contains_key("opens")

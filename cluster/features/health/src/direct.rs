@@ -11,26 +11,32 @@ use twin_core::limits::DECLARATIONS_MAX;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
+use crate::feature::Health;
 use crate::limits::{DIRECT_GRACE, DIRECT_INTERVAL, DIRECT_PAUSE_TIMES, SITES_PAGE};
 
 /// The outage cause declared for a site's direct devices when none of them is connected.
 const SHARED_CAUSE: &str = "Site network";
 
 /// Periodically checks the directly connected devices, until the leadership ends.
-pub(crate) async fn run(cell: &FeatureContext) {
+pub(crate) async fn run(health: &Health) {
+    let cell = &health.cell;
     let begun = cell.clock().monotonic();
     let mut pause = DIRECT_INTERVAL;
     while cell.pause(pause).await {
         let started = cell.clock().monotonic();
-        if let Err(refusal) = review(cell, started >= begun + DIRECT_GRACE).await {
+        if let Err(refusal) = review(health, started >= begun + DIRECT_GRACE).await {
             tracing::debug!(%refusal, "failed to check the directly connected devices");
         }
         pause = DIRECT_INTERVAL.max(cell.clock().monotonic().saturating_sub(started) * DIRECT_PAUSE_TIMES);
     }
 }
 
-async fn review(cell: &FeatureContext, is_settled: bool) -> Result<(), Refusal> {
+async fn review(health: &Health, is_settled: bool) -> Result<(), Refusal> {
+    let cell = &health.cell;
     let Some(name) = mqtt_gateway(cell).await? else { return Ok(()) };
+    // No gateway declares these devices' faults, so nothing else would activate their alarms.
+    health.prepare_alarms().await;
+
     for (site, counts) in Devices(cell).count_twins().await? {
         let gateway = GatewayId { site, name: name.clone() };
         let mut due = declarations(&counts, is_settled, cell.clock().wall()).peekable();

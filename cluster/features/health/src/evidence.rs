@@ -169,7 +169,7 @@ impl Evidence<'_> {
 
     /// Returns the `Stake` of one pair's lapse, from the pair's rule or from the guards of its limit.
     fn stake_of(&self, pair: &CoveragePair, owner: TwinFields<'_>) -> Option<Stake> {
-        let Auditor { definitions, reach, needs_routes, .. } = self.auditor;
+        let Auditor { reach, needs_routes, .. } = self.auditor;
         let (lapse, severity) = pair.lapse.as_ref().zip(pair.severity)?;
         let site = &self.site.id;
 
@@ -200,7 +200,7 @@ impl Evidence<'_> {
 
         match &pair.limit {
             None => Some(of_rule(&pair.name, severity)),
-            Some(_) if !definitions.has_limits || lapse.delay_ms == Some(Lapse::NEVER) => None,
+            Some(_) if lapse.delay_ms == Some(Lapse::NEVER) => None,
             Some(limit) if limit.guards.is_empty() => {
                 Some(stake(&pair.name, severity, Audience::default(), *needs_routes))
             }
@@ -215,7 +215,7 @@ impl Evidence<'_> {
         let uses_credentials = !matches!(last_gateway, Ok(Some((_, name))) if name != MQTT_GATEWAY);
         let is_disabled =
             || Devices(cell).device_credentials(&self.id).is_ok_and(|credentials| credentials.is_disabled);
-        if self.auditor.definitions.has_limits && uses_credentials && is_disabled() {
+        if uses_credentials && is_disabled() {
             return DeviceLink::Disabled;
         }
 

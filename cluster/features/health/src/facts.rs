@@ -145,8 +145,8 @@ fn counted_alarms(site: &SiteId, counts: &SiteCounts) -> Option<OpenAlarms> {
     Some(OpenAlarms { count: counts.alarms, worst: ListedAlarm { site: site.clone(), twin: Some(twin), alarm } })
 }
 
-/// Returns the first self-test failure of the box itself. Older agents do not distinguish box failures from device
-/// failures, so for them any failure counts.
+/// Returns the first self-test failure of the box itself. If the self-test does not distinguish box failures from
+/// device failures, any failure counts.
 fn own_failure(self_test: &Value) -> Option<String> {
     let members = self_test.as_object().filter(|members| members.get("ok") == Some(&Value::Bool(false)))?;
     let Some(Value::Array(failures)) = members.get("boxFailures").or_else(|| members.get("failures")) else {

@@ -14,7 +14,6 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, TwinId};
 use twin_core::limits::DECLARATIONS_MAX;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_transports::server::SubmittedMessage;
 
 use crate::audit::CellAudit;
@@ -39,8 +38,7 @@ pub struct HealthState {
 }
 
 impl Health {
-    /// Activates automation, which stores alarms. Activation fails while any node runs too old a release; device faults
-    /// are then still shown, but raise no alarms.
+    /// Activates automation, which stores alarms. If that fails, device faults are still shown, but raise no alarms.
     pub(crate) async fn prepare_alarms(&self) {
         let automation = self.cell.feature::<Automation>();
         let activation = self.cell.spawn(async move {
@@ -54,8 +52,6 @@ impl Health {
 
 #[async_trait]
 impl Feature for Health {
-    /// Automation stores this feature's alarms.
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = Automation::REQUEST_TIMEOUT;
 

@@ -63,8 +63,7 @@ impl Follower<'_> {
             return Ok(());
         }
         let automation = self.health.cell.feature::<Automation>();
-        let unheard =
-            if automation.definitions_in_use()?.0.has_coverage { self.follow_sites(&audit).await? } else { None };
+        let unheard = self.follow_sites(&audit).await?;
         let life = 2 * (audit.period + self.interval()) + AUDIT_OVERDUE / self.speedup;
         automation.set_audit(AuditStatus { unheard, ..audit.status.clone() }, life)?;
         self.followed = Some(audit);
@@ -187,10 +186,9 @@ fn ending(cell: FeatureContext, site: SiteView, last: &[Timer]) -> Result<Ending
     let keys: Vec<_> = last.iter().map(|timer| twin_head::key(&timer.twin)).collect();
     let rows = cell.reader().join_keys(&TWIN_ROWS, &keys).map_err(|error| unreadable("twins", error))?;
     let auditor = Auditor::current(cell, Sites::from([(site.id.clone(), site)]))?;
-    let has_limits = auditor.definitions.has_limits;
     let other = rows.iter().zip(last).find_map(|(rows, timer)| {
         let Some(mut twin) = auditor.judge(rows) else { return Some(Ending::DeviceGone) };
-        twin.pairs.retain(|pair| pair.severity >= Some(timer.severity) && (pair.limit.is_none() || has_limits));
+        twin.pairs.retain(|pair| pair.severity >= Some(timer.severity));
         let is_exceeded = twin.pairs.iter().any(|pair| pair.limit.as_ref().is_some_and(|limit| limit.is_exceeded));
         if twin.pairs.is_empty() {
             Some(Ending::Deselected)

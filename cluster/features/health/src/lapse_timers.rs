@@ -241,11 +241,5 @@ fn first_names<'a>(names: impl Iterator<Item = &'a str>) -> Value {
     Value::Array(fitting.map(Into::into).collect())
 }
 
-/// Returns the twins with a lapse of `cause` that no system alarm reports. The cause's alarm opens if their lapses
-/// persist.
-pub(crate) fn unexplained<'a>(cause: LapseCause, facts: &'a LapseFacts<'_>) -> impl Iterator<Item = &'a Unwatched> {
-    facts.unwatched(cause).iter().filter(|found| !facts.is_explained(found, facts.now))
-}
-
 #[cfg(test)]
 mod tests;

@@ -5,16 +5,10 @@
 //! - `audit` finds the twins that no alarm rule watches, using the facts that `evidence` reads from their rows.
 //!   `preview` finds the twins that an edit would leave unwatched;
 //! - `lapse_alarms` runs the audit periodically, and raises the alarms that `lapse_timers` finds due for a site's
-//!   `lapses`. `openings` previews these alarms;
+//!   `lapses`;
 //! - `counts` and `facts` gather a cell's information about a site, and `verdict` derives the site's problems from it.
 //!
 //! **Invariant:** a site counts as healthy only on positive evidence. Missing or stale information clears no alarm.
-//!
-//! # Mixed releases
-//!
-//! While the leader runs a release without this feature, offline devices show as `Connected`, and system alarms neither
-//! open nor clear. Offline notices and retained values count as device activity, timestamps lose their `approximate`
-//! mark, and a site's `systemAlarms` reverts to `on`.
 //!
 //! # The path of a dead device
 //!
@@ -48,7 +42,6 @@ mod lapse_alarms;
 mod lapse_timers;
 mod lapses;
 mod limits;
-mod openings;
 mod planned;
 mod preview;
 mod verdict;

@@ -24,7 +24,6 @@ use twin_storage::families::twin_head;
 use crate::evidence::{Auditor, Sites, TWIN_ROWS};
 use crate::feature::Health;
 use crate::limits::AUDIT_PAGE;
-use crate::openings::Openings;
 use crate::planned::{PlannedTwins, patched_head};
 
 /// A draft configuration whose effect on coverage is previewed.
@@ -36,8 +35,8 @@ pub struct CoverageDraft {
     pub site_tags: BTreeMap<SiteId, Members>,
     /// The gateways that would be removed.
     pub removed_gateways: Vec<GatewayId>,
-    /// Whether the draft's only change is to enable coverage, which makes the existing lapses open their alarms.
-    pub enables_coverage: bool,
+    /// Not read.
+    pub unused: bool,
     /// The tag changes and twin deletions that accompany the draft.
     pub twins: PlannedTwins,
 }
@@ -62,7 +61,8 @@ pub struct Effects {
     idle_rules: Option<BTreeSet<DefinitionName>>,
     /// The new warnings about policies, which are the same in all cells.
     policies: BTreeSet<String>,
-    openings: Openings,
+    /// Always empty.
+    unused: BTreeMap<(), ()>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,8 +72,7 @@ struct EffectKind {
     /// The cause of the lapse, or `None` if the definition would no longer apply, or would apply with a lower severity.
     cause: Option<LapseCause>,
     is_loss: bool,
-    /// Whether the effect concerns a limit, in which case `name` is the template that defines the limit. Earlier
-    /// releases cannot read this field, but never receive such an effect.
+    /// Whether the effect concerns a limit, in which case `name` is the template that defines the limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_limit: bool,
 }
@@ -104,7 +103,6 @@ impl Effects {
         other.by_kind.into_iter().for_each(|(kind, affected)| self.add(kind, affected));
         self.idle_rules = self.idle_rules.take().into_iter().chain(other.idle_rules).reduce(|one, other| &one & &other);
         self.policies.extend(other.policies);
-        self.openings.merge(other.openings);
     }
 }
 
@@ -135,7 +133,6 @@ impl Health {
         warnings
             .extend(idle.map(|rule| format!("rule {rule} would judge no twin: check its `where` and its properties")));
         warnings.extend(sum.policies);
-        warnings.extend(sum.openings.lines());
 
         Ok(CoveragePreview { warnings, is_loss, is_known_loss })
     }
@@ -143,9 +140,6 @@ impl Health {
     pub(crate) async fn own_preview(&self, mut draft: CoverageDraft) -> Result<Effects, Refusal> {
         self.cell.confirm_committed().await?;
         let _permit = self.cell.scan_permit().await?;
-        if draft.enables_coverage {
-            return Ok(Effects { openings: self.openings(draft).await?, ..Effects::default() });
-        }
         let sites = self.own_sites().await?;
         let cell = self.cell.clone();
         run_blocking(move || {
@@ -161,7 +155,7 @@ impl Health {
 }
 
 /// Creates an auditor for the draft configuration. Does blocking I/O.
-pub(crate) fn draft_auditor(cell: FeatureContext, mut sites: Sites, draft: CoverageDraft) -> Result<Auditor, Refusal> {
+fn draft_auditor(cell: FeatureContext, mut sites: Sites, draft: CoverageDraft) -> Result<Auditor, Refusal> {
     for GatewayId { site, name } in &draft.removed_gateways {
         if let Some(site) = sites.get_mut(site) {
             site.gateways.retain(|gateway| gateway.name != *name);
@@ -240,10 +234,8 @@ fn scan_pages(
             idle.retain(|rule| !after.pairs.iter().any(|pair| pair.is_of_rule() && pair.name == *rule));
 
             let mut changes = compare(&before.pairs, &after.pairs, current.needs_routes);
-            if draft.definitions.has_limits {
-                let of_limits = compare_limits(&before.pairs, &after.pairs, &changes, current.needs_routes);
-                changes.extend(of_limits);
-            }
+            let of_limits = compare_limits(&before.pairs, &after.pairs, &changes, current.needs_routes);
+            changes.extend(of_limits);
             for (kind, reason) in changes {
                 let fields = TwinFields::Stored(
                     twin.as_str(),

@@ -49,7 +49,7 @@ impl Driver for Watch {
         if *job == HEARTBEAT_JOB {
             return crate::heartbeat::run(cell).await;
         } else if *job == DIRECT_JOB {
-            return crate::direct::run(cell).await;
+            return crate::direct::run(&self.health).await;
         } else if *job == AUDIT_JOB {
             return crate::lapse_alarms::run(&self.health, self.begun).await;
         }
@@ -71,8 +71,7 @@ impl Watch {
     async fn check_all_sites(&self, faulty_since: &mut BTreeMap<SiteId, Duration>) -> Result<(), Refusal> {
         let cell = &self.health.cell;
         let now = cell.clock().monotonic();
-        let has_limits = cell.feature::<Automation>().definitions_in_use()?.0.has_limits;
-        let wait = Duration::from_millis(if has_limits { OFFLINE_ALARM_MS } else { 0 });
+        let wait = Duration::from_millis(OFFLINE_ALARM_MS);
 
         let mut after = None;
         let mut is_prepared = false;

@@ -14,7 +14,6 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::command::CommandAnswer;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use crate::problems::{LatestProblems, MessageProblem};
 use crate::unknown_devices::UnknownDevices;
@@ -45,7 +44,7 @@ twin_core::requests! {
         Problems { template: DefinitionName, problems: Vec<MessageProblem> }
             -> Vec<MessageProblem> { Problems(problems) => problems },
         /// Reports device ids that have no twin, but have posted a value for a property that has a limit. Sent to the
-        /// default site's cell. Requires the cluster feature `limits`.
+        /// default site's cell.
         Unknown(Vec<TwinId>) -> () { Outcomes(_) => () },
     }
 }
@@ -111,7 +110,6 @@ fn outcome_of(answer: Result<CommandAnswer, Refusal>) -> Option<Ingested> {
 
 #[async_trait]
 impl Feature for Ingest {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::MESSAGES;
     const REQUEST_NAME: &'static str = "ingest";
     type State = State;
     type Request = Request;
@@ -165,9 +163,9 @@ impl Feature for Ingest {
 mod tests {
     use super::*;
 
-    /// The fields are in the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             Request::Take { template: ("a".parse().unwrap(), 1), limit: None, twins: Vec::new() },
             Request::Problems { template: "a".parse().unwrap(), problems: Vec::new() },

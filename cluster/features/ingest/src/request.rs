@@ -105,9 +105,7 @@ impl Ingest {
             let note = request::Problems { template: template.clone(), problems: tally.problems.clone() };
             drop(timeout(NOTE_TIMEOUT, self.cell.ask::<Self, _>(FIRST_CELL, note)).await);
         }
-        if definitions.has_limits {
-            self.note_unknown(&definitions, map, std::mem::take(&mut tally.without_twin)).await;
-        }
+        self.note_unknown(&definitions, map, std::mem::take(&mut tally.without_twin)).await;
 
         Ok(tally)
     }

@@ -113,9 +113,7 @@ impl Ingest {
             (true, false) => rows.raise_lapse(&site, alarm(&due, &definitions, self.cell.clock().wall()), renews),
             (false, _) => {}
         };
-        if definitions.has_limits {
-            automation.write_alarm_rows(write).await?;
-        }
+        automation.write_alarm_rows(write).await?;
 
         let told = raised.take().and_then(|raised| raised.told).filter(|_| !renews).or(Some((due, now)));
         *raised = (!ends).then_some(Raised { until: now, told });

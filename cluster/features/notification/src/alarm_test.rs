@@ -165,7 +165,7 @@ impl Notification {
                 policies: policies.collect::<Result<_, _>>()?,
                 book: People::of(&cell).address_book()?,
                 site: &site,
-                occasion: Occasion::now(&cell, &definitions, &site)?,
+                occasion: Occasion::now(&cell, &site)?,
             };
             let language = Style::of(&cell.site_profiles().of(&site)?).language;
             with_owner(&cell, &site, Some(&twin), |owner| {

@@ -36,8 +36,7 @@ record! {
         /// The numbers of the sinks that a step has reached, each with a flag for whether the sink believes that the
         /// alarm is open.
         sinks: Vec<(u64, bool)>,
-        /// The messages that sinks have not accepted yet. `None` in a row written by an earlier release, which stored
-        /// no `waits` either.
+        /// The messages that sinks have not accepted yet. `None` in a row that was stored without receipts and `waits`.
         receipts: Option<Vec<Receipt>> = None,
     }
 }
@@ -258,7 +257,7 @@ impl Escalation {
         self.ladders.iter_mut().for_each(|ladder| ladder.waits.clear());
     }
 
-    /// Fires the steps that are due. `is_adopted` is true if an earlier release left messages undelivered.
+    /// Fires the steps that are due. `is_adopted` is true if a row without receipts has undelivered messages.
     fn advance(&mut self, facts: &Facts<'_>, is_adopted: bool, output: &mut Output) {
         if self.lapse().is_some_and(|at| at <= facts.now) {
             self.acknowledged_at = None;

@@ -11,14 +11,13 @@ use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
 use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
-use twin_cluster::{FeatureError, run_blocking};
+use twin_cluster::run_blocking;
 use twin_consensus::LeaderHandle;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_people::People;
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use crate::escalation::Escalation;
@@ -46,7 +45,7 @@ impl Notification {
         name: &DefinitionName,
         body: Value,
         draft: Draft<'_>,
-    ) -> Result<PutOutcome, FeatureError> {
+    ) -> Result<PutOutcome, Refusal> {
         let policy = Policy::parse(&body)?;
         let stored = self.automation.definitions().await?;
         let set = draft.as_deref().unwrap_or(&stored);
@@ -77,7 +76,6 @@ impl Notification {
 
 #[async_trait]
 impl Feature for Notification {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::NOTIFICATION;
     const REQUEST_NAME: &'static str = "Notification";
 
     type State = Outbox;

@@ -12,7 +12,7 @@ use twin_automation_engine::limits::{PAGE, RECORD_KEEP_MS};
 use twin_automation_engine::{AlarmRows, each_row, outage_alarm_name};
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::{decode, encode, unreadable};
-use twin_cluster::{FeatureError, run_blocking};
+use twin_cluster::run_blocking;
 use twin_core::availability::DeviceAvailability;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{Incarnation, WallTime};
@@ -22,7 +22,6 @@ use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::time_text::parse_time;
 use twin_core::value::Value;
-use twin_storage::ClusterFeature;
 use twin_storage::families::{Family, RowType, site_twin};
 
 use crate::feature::Notification;
@@ -44,7 +43,7 @@ record! {
         pub by: String,
         /// The reason for the mute.
         pub reason: String,
-        /// The incarnation of the twin. Earlier releases do not store it; the first check of such a mute fills it in.
+        /// The incarnation of the twin. If the row lacks it, the first check of the mute fills it in.
         incarnation: Option<Incarnation> = None,
     }
 }
@@ -246,14 +245,8 @@ impl Notification {
     }
 
     /// Mutes a twin or a site, replacing its current mute.
-    pub async fn mute(
-        &self,
-        site: &SiteId,
-        twin: Option<TwinId>,
-        NewMute(mute): NewMute,
-    ) -> Result<Mute, FeatureError> {
+    pub async fn mute(&self, site: &SiteId, twin: Option<TwinId>, NewMute(mute): NewMute) -> Result<Mute, Refusal> {
         self.cell.check_site_is_open(site)?;
-        self.cell.require(ClusterFeature::NOTIFICATION).await?;
         self.automation.activate().await?;
         let cell = self.cell.clone();
         let own_site = site.clone();

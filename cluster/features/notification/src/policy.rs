@@ -23,10 +23,9 @@ use crate::limits::{COUNT_DEFAULT, COUNT_MAX, DELAY_MS_MAX, EVERY_MS_MIN, SITES_
 /// names the alarm.
 const FOR_OPERATORS: [&str; 4] = ["behaviour-failed", "rule-failed", "template-failed", UNKNOWN_DEVICES_ALARM];
 
-/// The cluster and site state that determines which of a policy's steps apply.
+/// The site's state that determines which of a policy's steps apply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Occasion {
-    pub(crate) has_limits: bool,
     /// The site's local time, in seconds since 1970. `None` if the site has no time zone or the clock is not set; steps
     /// then apply at any hour.
     pub(crate) local_s: Option<i64>,
@@ -34,11 +33,11 @@ pub(crate) struct Occasion {
 
 impl Occasion {
     /// Returns a site's current `Occasion`. Does blocking I/O.
-    pub(crate) fn now(cell: &FeatureContext, definitions: &Definitions, site: &SiteId) -> Result<Self, Refusal> {
+    pub(crate) fn now(cell: &FeatureContext, site: &SiteId) -> Result<Self, Refusal> {
         let now = cell.clock().wall();
         let zone = SiteZone::own(&cell.site_profiles().of(site)?).filter(|_| now >= READING_TIME_MIN);
         let local_s = zone.map(|zone| now.get().div_euclid(1000) + i64::from(zone.offset_s(now)));
-        Ok(Self { has_limits: definitions.has_limits, local_s })
+        Ok(Self { local_s })
     }
 }
 
@@ -218,8 +217,7 @@ impl Policy {
             || self.takes(&alarm.name, alarm.severity, owner);
         let is_unrouted = audience.is_some_and(|audience| audience.fallbacks.contains(&self.number));
 
-        let skips_roles = occasion.has_limits
-            && alarm.source == AlarmSource::System
+        let skips_roles = alarm.source == AlarmSource::System
             && FOR_OPERATORS.contains(&alarm.name.as_str())
             && !self.names.as_ref().is_some_and(|names| names.contains(&alarm.name));
         let is_skipped = |step: &Step| {

@@ -34,13 +34,14 @@ impl AlarmReach {
         let definitions = &self.definitions;
         !self.policies.is_empty()
             || definitions.sinks.iter().any(Sink::sends_alarms)
-            || definitions.has_limits && (definitions.has_watch() || definitions.mail_sink().is_some())
+            || definitions.has_watch()
+            || definitions.mail_sink().is_some()
     }
 
     /// Returns true if delivery to `sink` counts as reaching a person. A sink without `pages` may be just an archive,
-    /// so it does not count if binding limits are enforced and a notification policy or a watch exists.
+    /// so it does not count if a notification policy or a watch exists.
     fn is_person(&self, sink: &Sink) -> bool {
-        let is_strict = || self.definitions.has_limits && (!self.policies.is_empty() || self.definitions.has_watch());
+        let is_strict = || !self.policies.is_empty() || self.definitions.has_watch();
         sink.sends_alarms() && (sink.pages || !is_strict())
     }
 

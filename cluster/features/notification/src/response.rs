@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use twin_automation::{Alarm, AlarmSource, SiteTime, Stamp};
 use twin_automation_engine::alarm_subject;
 use twin_cluster::rows::{decode, unreadable};
-use twin_cluster::{FeatureError, run_blocking};
+use twin_cluster::run_blocking;
 use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
@@ -22,7 +22,6 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_people::limits::NAME_BYTES_MAX;
 use twin_people::{People, Secret};
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use crate::escalation::{Escalation, Recipient};
@@ -156,11 +155,6 @@ impl Notification {
         run_blocking(move || unwatched_devices(&cell, &site, &alarm)).await
     }
 
-    /// Fails while any node runs a release that cannot expire an acknowledgement made by link.
-    pub async fn require_links(&self) -> Result<(), FeatureError> {
-        self.cell.require(ClusterFeature::MANAGERS).await
-    }
-
     /// Reads an alarm's progress, for the person with the address `reader`.
     pub async fn progress(&self, alarm: AlarmReference, reader: String) -> Result<Progress, Refusal> {
         let this = self.clone();
@@ -235,7 +229,7 @@ impl Notification {
         let (definitions, sites) = self.automation.definitions_in_use()?;
         let all = definitions.policies.iter().map(|stored| Policy::of_stored(stored, &sites).map(Arc::new));
         let all: Vec<_> = all.collect::<Result<_, _>>()?;
-        let occasion = Occasion::now(&self.cell, &definitions, &alarm.site)?;
+        let occasion = Occasion::now(&self.cell, &alarm.site)?;
         with_owner(&self.cell, &alarm.site, alarm.twin.as_ref(), |owner| {
             all.iter().filter_map(|policy| policy.applied_to(&row.alarm, owner, occasion)).collect()
         })

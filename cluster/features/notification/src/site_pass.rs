@@ -49,8 +49,7 @@ struct Subject {
     has_change: bool,
     /// Loaded only if the subject has a change.
     wording: Wording,
-    /// The alarm's sequence number in each sink queue that holds it, by sink. Only read for rows written by an earlier
-    /// release.
+    /// The alarm's sequence number in each sink queue that holds it, by sink. Only read for rows without receipts.
     queued: BTreeMap<u64, u64>,
 }
 
@@ -270,9 +269,9 @@ impl SitePass {
 
     /// Finds the escalations that would change. Starts the site's clock as a side effect. Does blocking I/O.
     fn decide(&self, subjects: &mut BTreeMap<Bytes, Subject>, mutes: &[Mute]) -> Result<(), Refusal> {
-        let Context { notification: Notification { cell, automation, .. }, policies, definitions, .. } = &self.context;
+        let Context { notification: Notification { cell, automation, .. }, policies, .. } = &self.context;
         let site = &self.site;
-        let occasion = Occasion::now(cell, definitions, site)?;
+        let occasion = Occasion::now(cell, site)?;
 
         for subject in subjects.values_mut() {
             let Some(alarm) =
@@ -286,7 +285,7 @@ impl SitePass {
             subject.policies = with_owner(cell, site, subject.twin.as_ref(), selecting)?;
             subject.is_muted = mutes.iter().any(|mute| mute.twin.is_none() || mute.twin == subject.twin)
                 || alarm.audience.as_ref().is_some_and(|audience| audience.is_muted)
-                || definitions.has_limits && subject.twin.is_none() && is_outage_muted(cell, site, alarm, mutes)?;
+                || subject.twin.is_none() && is_outage_muted(cell, site, alarm, mutes)?;
             let (row, output) = self.follow(subject, automation.site_time(site)?);
             subject.has_change = subject.ended.is_some() || row != subject.row || !output.messages.is_empty();
             if subject.has_change {

@@ -11,7 +11,6 @@ use tokio::sync::Semaphore;
 use twin_automation::DefinitionKind;
 use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
-use twin_cluster::FeatureError;
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::{LeaderEpoch, LeaderHandle};
@@ -20,7 +19,6 @@ use twin_core::numbers::WallTime;
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use crate::cache::Cache;
@@ -90,7 +88,7 @@ impl People {
         name: &DefinitionName,
         mut body: Value,
         draft: Draft<'_>,
-    ) -> Result<PutOutcome, FeatureError> {
+    ) -> Result<PutOutcome, Refusal> {
         write_claims_as_text(&mut body);
         Role::parse(name, &body, &[])?;
         self.automation.put(DefinitionKind::Role, name, body, draft).await
@@ -110,7 +108,6 @@ impl People {
 
 #[async_trait]
 impl Feature for People {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::PEOPLE;
     const REQUEST_NAME: &'static str = "People";
 
     type State = PeopleState;
@@ -138,6 +135,9 @@ impl Feature for People {
 
     /// Drops sessions and codes on restore, since they may have been revoked after the backup.
     fn restore_row(row_type: &RowType, value: Bytes, _: CounterRaise) -> Result<Bytes, RowError> {
+        if *row_type != RowType::PERSON {
+            return Ok(value);
+        }
         Ok(encode(&Person { sessions: Vec::new(), codes: Vec::new(), ..decode(row_type.name, &value)? }))
     }
 }

@@ -25,8 +25,7 @@ record! {
         /// The name that the provider shows. The person may have chosen it.
         pub(crate) display_name: String,
         pub(crate) claims: Claims,
-        /// Whether the address is accepted only because of `trustAddresses`. `None` in a row written by 0.2.0, which
-        /// did not record this.
+        /// Whether the address is accepted only because of `trustAddresses`. `None` if the row does not record this.
         pub(crate) needs_trust: Option<bool> = None,
     }
 }

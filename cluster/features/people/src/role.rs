@@ -132,8 +132,7 @@ impl Role {
     }
 }
 
-/// Converts numbers and booleans in a role's `claims` to strings, the form in which they are matched. Nodes that run
-/// release 0.2.0 can read only strings.
+/// Converts numbers and booleans in a role's `claims` to strings, the form in which they are matched.
 pub(crate) fn write_claims_as_text(body: &mut Value) {
     let Value::Object(members) = body else { return };
     let Some(Value::Object(claims)) = members.get_mut("claims") else { return };

@@ -3,7 +3,6 @@
 use twin_automation::{Body, DefinitionKind, SinkTarget, StoredDefinition, invalid};
 use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, PutOutcome};
-use twin_cluster::FeatureError;
 use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -135,7 +134,7 @@ fn url<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
 impl People {
     /// Stores the sign-in settings. If `clientSecret` is omitted, and the client and issuer are unchanged, the stored
     /// secret is kept. Must run on the first cell's leader.
-    pub async fn put_sign_in(&self, body: Value, draft: Draft<'_>) -> Result<PutOutcome, FeatureError> {
+    pub async fn put_sign_in(&self, body: Value, draft: Draft<'_>) -> Result<PutOutcome, Refusal> {
         let provider = SignIn::parse(&body, None)?.provider;
         if let Some(provider) = &provider {
             let hosts = self.sink_hosts();

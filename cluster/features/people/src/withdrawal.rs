@@ -21,7 +21,7 @@ use crate::sessions::parse;
 
 impl Person {
     /// Deletes the sessions and codes that the current settings refuse. If `ends_trust` is set, also deletes them if
-    /// the person signed in at a provider under release 0.2.0, which did not record whether the sign-in relied on
+    /// the person signed in at a provider and the row does not record whether the sign-in relied on
     /// `trustAddresses`.
     pub(crate) fn drop_refused(&mut self, directory: &PeopleDirectory, ends_trust: bool) {
         let may_need_trust = self.identity.needs_trust.is_none() && !self.identity.issuer.is_empty();

@@ -10,9 +10,9 @@
 
 mod contents;
 mod directory;
+mod migration;
 mod new_node;
 pub mod recover;
-mod whole_twins;
 
 use std::io::{self, BufReader};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use twin_backup::{BackupManifest, BackupReadError, BackupReader, SEAL_PURPOSE, p
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_core::content::ContentId;
 use twin_small_file::open_regular;
-use twin_storage::{BackupError, FORMAT_READ, RestoreError as StorageError, StateKey};
+use twin_storage::{BackupError, FORMAT_VERSION, RestoreError as StorageError, StateKey};
 use twin_transports::tls::UnsealError;
 
 use self::contents::copy_contents;
@@ -89,7 +89,7 @@ pub enum RestoreError {
     /// The backup has the storage format of a newer release.
     #[error(
         "the backup {path} was taken by release {release} with storage format {found}, but this release reads formats up to \
-         {FORMAT_READ}: restore with that release"
+         {FORMAT_VERSION}: restore with that release"
     )]
     Newer {
         /// The backup's path.
@@ -173,7 +173,7 @@ pub fn restore(
     while reader.next_frame().map_err(unreadable)?.is_some() {}
 
     let (mut reader, manifest) = open()?;
-    if manifest.storage_format > FORMAT_READ {
+    if manifest.storage_format > FORMAT_VERSION {
         let path = options.from.clone();
         let release = manifest.release;
         return Err(RestoreError::Newer { path, release, found: manifest.storage_format });

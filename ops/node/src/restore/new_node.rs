@@ -16,7 +16,7 @@ use twin_storage::{BackupRow, Restorer, SealOptions, StateKey, StorageOptions, r
 use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher};
 
 use super::directory::RestoreDirectory;
-use super::{RestoreError, whole_twins};
+use super::{RestoreError, migration};
 use crate::node::ca_seal;
 
 /// The first storage format that keeps the cluster directory's rows in the first cell's Raft group, instead of in a
@@ -179,7 +179,7 @@ impl<'a> NodeRestorer<'a> {
 
     /// Removes incomplete twins once all rows are written. Returns warnings for the operator.
     pub(super) fn check_twins(&mut self) -> Result<Vec<String>, RestoreError> {
-        whole_twins::check(&mut self.restorer, &self.families)
+        migration::check(&mut self.restorer, &self.families)
     }
 
     /// Completes the data files, and returns the ids of the content files that the node needs.

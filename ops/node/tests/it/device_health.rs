@@ -189,7 +189,6 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     wait_for("the DISCONNECT", || state(&world, "sleeper"), Value::is_null);
     let world = world.restart_with(with_mqtt).await;
     drop((first, second));
-    world.client().send("POST", "coverage/enable", &[], None).expect(200);
 
     tokio::time::sleep(PASS).await;
     assert_eq!(state(&world, "first"), "online", "it has time to return");

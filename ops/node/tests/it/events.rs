@@ -170,11 +170,11 @@ async fn unresumable_event_id_gets_a_reset_event() {
     node.shutdown().await;
     let node = start_in(dir.path()).await;
     let client = client_of(&node);
-    // An event id in an earlier release's format, which does not record which device events the observer has received.
-    let of_earlier_release = heard.split('-').take(2).collect::<Vec<_>>().join("-");
+    // An event id of only two parts, which does not record which device events the observer has received.
+    let two_parts = heard.split('-').take(2).collect::<Vec<_>>().join("-");
     for (id, reason, events_follow) in [
         (heard.as_str(), "restarted", true),
-        (&of_earlier_release, "restarted", false),
+        (&two_parts, "restarted", false),
         ("nonsense", "unknown", false),
         ("7", "unknown", false),
     ] {

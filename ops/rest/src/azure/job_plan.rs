@@ -138,7 +138,7 @@ fn read_method(
     let member = "connectTimeoutInSeconds";
     let connect_timeout = seconds(given.remove(member), member, Duration::ZERO..=METHOD_TIMEOUT_MAX)?;
     job.connect_timeout_ms = connect_timeout.unwrap_or_default().as_millis() as u64;
-    // Earlier releases read only `payload`, which cannot represent every JSON value: for example, a stored null reads
+    // The stored `payload` cannot represent every JSON value: for example, a stored null reads
     // back as no payload. So the job also stores the original text whenever it differs from the serialized `payload`.
     let is_storable =
         |value: &Value| *value != Value::Null && check_payload_within(value, "method call", CALL_BYTES_MAX).is_ok();

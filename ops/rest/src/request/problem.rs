@@ -8,7 +8,6 @@ use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
 use twin_automation::FILTER_CODE_PREFIX;
-use twin_cluster::FeatureError;
 use twin_cluster::tokens::TokenScope;
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
@@ -353,15 +352,6 @@ impl From<Refusal> for HttpProblem {
             Refusal::PathNotFound { pointer } => problem.at(pointer),
             Refusal::KeysUsedUp { keys, .. } => problem.with_limit(keys),
             _ => problem,
-        }
-    }
-}
-
-impl From<FeatureError> for HttpProblem {
-    fn from(error: FeatureError) -> Self {
-        match error {
-            FeatureError::Refusal(refusal) => refusal.into(),
-            FeatureError::NodesTooOld { .. } => Self::new(StatusCode::CONFLICT, "nodes-too-old", error.to_string()),
         }
     }
 }

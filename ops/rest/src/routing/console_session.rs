@@ -1,8 +1,7 @@
 //! Authenticates the console's requests, whose token is in a cookie or in the header `Twinmesh-Console`.
 //!
 //! The console does not set `Authorization`, so that a reverse proxy can use that header for basic authentication. The
-//! node that receives a request moves the token into `Authorization`, so other nodes, including those on older
-//! releases, see an ordinary bearer token.
+//! node that receives a request moves the token into `Authorization`, so other nodes see an ordinary bearer token.
 //!
 //! **Invariant:** the cookie is accepted only together with `Twinmesh-Console`. A page of another origin cannot add
 //! that header, because no node grants a CORS preflight. This is the CSRF check; `SameSite=Strict` alone would admit

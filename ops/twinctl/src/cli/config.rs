@@ -46,8 +46,7 @@ pub(crate) enum Discard {
     Queues,
     /// The key of a box; discarding it disconnects the box.
     Keys,
-    /// The monitoring of a value, which is lost if, for example, its alarm rule or series is removed. A cluster
-    /// upgraded from an earlier release requires this option only after `twinctl coverage enable`.
+    /// The monitoring of a value, which is lost if, for example, its alarm rule or series is removed.
     Coverage,
     /// The twins whose rows were removed from a table of devices, and the twins and boxes of an archived site.
     Devices,

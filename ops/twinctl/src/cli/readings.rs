@@ -31,10 +31,9 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoverageCommand {
-    /// Enable coverage monitoring and alarm limits after an upgrade, showing the effects first. This is permanent, and
-    /// nodes of earlier releases cannot join afterwards.
+    /// Show the state of coverage, which is always on.
     Enable {
-        /// Only show what would change.
+        /// Has no effect.
         #[arg(long)]
         dry_run: bool,
     },

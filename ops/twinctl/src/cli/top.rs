@@ -198,8 +198,7 @@ pub(crate) enum Command {
 /// `twinctl cluster ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Let the cluster add cells and move sites to balance the load. After `on`, earlier releases cannot open any
-    /// node's data files.
+    /// Let the cluster add cells and move sites to balance the load.
     Balance {
         /// Turn balancing on or off. Omit this to show the balancing status.
         #[arg(value_parser = ["on", "off"])]
@@ -228,8 +227,7 @@ pub(crate) enum CellCommand {
         /// The cell's name.
         name: String,
     },
-    /// Add a cell, a group of three nodes that stores sites. Afterwards, earlier releases cannot open any node's data
-    /// files.
+    /// Add a cell, a group of three nodes that stores sites.
     Add {
         /// The cell's name.
         name: String,

@@ -1,12 +1,12 @@
-//! `twinctl coverage`: shows the sites' lapses, and enables coverage.
+//! `twinctl coverage`: shows the sites' lapses.
 
 use indicatif::ProgressBar;
 use serde_json::json;
 use twin_api::automation::{Coverage, CoveragePair, CoveragePairs};
-use twin_client::{ApiPath, Method, Request};
+use twin_client::ApiPath;
 
 use super::change::counted;
-use super::{partial, preview, site_list};
+use super::{partial, site_list};
 use crate::cli::{CoverageArgs, CoverageCommand};
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -14,26 +14,14 @@ use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
 const ON: &str = "coverage is on: values expire, and lapses, late readings and directly connected devices raise alarms";
-const WITHOUT_LIMITS: &str = "limits are off: watches are refused, and binding limits raise no alarms; once all nodes are upgraded, run `twinctl coverage enable`";
-const OFF: &str = "coverage is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms; run `twinctl coverage enable`";
+const OFF: &str = "coverage or limits are off until the active node is upgraded";
 
 pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageArgs) -> Result<(), CommandError> {
-    if let Some(CoverageCommand::Enable { dry_run }) = arguments.command {
-        let warnings = preview::audit(client, json!({"effects": {"enableCoverage": true}}))?.warnings;
-        preview::warn(&warnings, !warnings.is_empty() && !dry_run && output.may_ask())?;
-        if dry_run {
-            let outcome =
-                if warnings.is_empty() { "no lapse would open an alarm" } else { "dry run: nothing was changed" };
-            return if output.json {
-                output::line(&json!({"warnings": warnings}).to_string())
-            } else {
-                output::line(outcome)
-            };
-        }
-        let response = client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?;
+    if let Some(CoverageCommand::Enable { .. }) = arguments.command {
+        let response = client.get(ApiPath::new("coverage"))?;
         return if output.json { output.document(&response.body) } else { show_state(&response.read()?) };
     }
-    // Ignore errors: a site token lacks permission to read whether coverage is enabled.
+    // Ignore errors: a site token lacks permission to read the state of coverage.
     if !output.json
         && let Ok(response) = client.get(ApiPath::new("coverage"))
     {
@@ -81,8 +69,7 @@ fn show_sites(client: &Client, output: ResultPrinter, all: bool, sites: &[String
 }
 
 fn show_state(coverage: &Coverage) -> Result<(), CommandError> {
-    output::line(if coverage.enabled { ON } else { OFF })?;
-    if coverage.enabled && !coverage.limits { output::line(WITHOUT_LIMITS) } else { Ok(()) }
+    output::line(if coverage.limits { ON } else { OFF })
 }
 
 fn table(pairs: Vec<CoveragePair>) -> String {

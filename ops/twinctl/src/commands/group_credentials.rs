@@ -61,7 +61,6 @@ struct GroupDeviceCounts {
     without_credentials: u64,
     own: u64,
     complete: bool,
-    imports_follow: bool,
 }
 
 /// Returns the text to show if counting the group's devices fails. That failure must not fail the command, which may be
@@ -72,14 +71,13 @@ fn not_counted(_: CommandError) -> String {
 
 /// Returns a sentence with the numbers of devices that a group credential covers.
 fn coverage(client: &Client, name: &str, verb: &str) -> Result<String, CommandError> {
-    let GroupDeviceCounts { imported, without_credentials, own, complete, imports_follow } =
+    let GroupDeviceCounts { imported, without_credentials, own, complete } =
         client.get(ApiPath::new(PATH).segment(name)?.segment("counts")?)?.read()?;
 
     let at_least = if complete { "" } else { "at least " };
-    let until = if imports_follow { "" } else { "; imported credentials follow no group until all nodes are upgraded" };
     Ok(format!(
         "the group {verb} {at_least}{imported} imported devices and {without_credentials} twins without credentials; \
-         {own} devices keep a credential of their own{until}"
+         {own} devices keep a credential of their own"
     ))
 }
 

@@ -3,14 +3,17 @@
 use crate::live_node::LiveNode;
 
 #[test]
-fn doctor_suggests_coverage_until_it_is_enabled() {
+fn coverage_is_on_from_the_start_and_doctor_asks_for_recipients_once_an_alarm_can_open() {
     let node = LiveNode::start();
-    let is_suggested = || node.run("doctor").stdout.contains("twinctl coverage enable");
-    assert!(!is_suggested());
+    for command in ["coverage", "coverage enable --dry-run", "coverage enable"] {
+        assert!(node.succeed(command).starts_with("coverage is on"), "{command}");
+    }
+
+    let asks = || node.run("doctor").stdout.contains("no policy tells anybody of alarms");
     node.succeed(r#"rule put fan {"when":"properties.reported.temperature>8","desired":{"fan":true}}"#);
-    assert!(is_suggested() && node.succeed("coverage").starts_with("coverage is off"));
-    assert!(node.succeed("coverage enable").starts_with("coverage is on"));
-    assert!(!is_suggested());
+    assert!(!asks());
+    node.succeed(r#"template put fridge {"properties":{"temperature":{"max":8,"watch":true}}}"#);
+    assert!(asks());
 }
 
 #[test]

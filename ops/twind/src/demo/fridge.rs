@@ -54,9 +54,6 @@ pub(crate) fn define(rest: &Client) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    // Enable coverage explicitly, since the data directory may be from an earlier release.
-    rest.send(&Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?).repeatable())?;
-
     let templates: serde_json::Value = serde_json::from_str(include_str!("definitions.json"))?;
     let temperature = "properties.reported.temperature";
     let fan = json!({

@@ -203,7 +203,7 @@ fn foreign_ca_is_refused_with_both_fingerprints_unless_new_ca_is_set() {
     write(&data, &own);
     Twind::start(&data).kill();
 
-    // A data directory of an earlier release has no CA fingerprint. The node records it at the next start.
+    // A data directory may lack the CA's fingerprint. The node records it at the next start.
     let identity = data.join("node.json");
     let known = std::fs::read_to_string(&identity).unwrap();
     let unknowing = known.replace(&format!(",\"ca\":\"{}\"", fingerprint(&data)), "");

@@ -64,7 +64,7 @@ fn missing_state_fails_start_unless_begin_empty_is_set() {
 }
 
 #[test]
-fn a_directory_of_an_earlier_release_gets_an_identity_and_keeps_it() {
+fn a_directory_without_an_identity_gets_one_and_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     std::fs::remove_file(dir.path().join("node.json")).unwrap();

@@ -49,7 +49,6 @@ mod raw_gateway;
 mod refusals;
 mod relay;
 mod released_agent;
-mod released_chain;
 mod replay;
 mod replayed;
 mod restored;

@@ -25,13 +25,11 @@ pub fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_twind"))
 }
 
-/// The folder with the programs of an earlier release. If it is missing, reports the test as skipped and returns
-/// `None`.
-pub fn released_programs(commit: &str) -> Option<PathBuf> {
-    let folder = std::env::var_os("TWINMESH_RELEASED").map(|folder| Path::new(&folder).join(commit));
-    let folder = folder.filter(|folder| folder.is_dir());
+/// The folder with the previous release's programs. If it is missing, reports the test as skipped and returns `None`.
+pub fn released_programs() -> Option<PathBuf> {
+    let folder = std::env::var_os("TWINMESH_RELEASED").map(PathBuf::from).filter(|folder| folder.is_dir());
     if folder.is_none() {
-        skipped(&format!("release {commit}: TWINMESH_RELEASED names no folder that `.ci/released` has built it in"));
+        skipped("the previous release: TWINMESH_RELEASED names no folder that `.ci/released` has built it in");
     }
     folder
 }

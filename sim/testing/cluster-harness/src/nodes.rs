@@ -17,7 +17,7 @@ use twin_core::clock::{Clock, SystemClock};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{DirectoryDisk, Disk, FORMAT_READ, Storage, StorageOptions, StorageStats};
+use twin_storage::{DirectoryDisk, Disk, FORMAT_VERSION, Storage, StorageOptions, StorageStats};
 use twin_testkit::until;
 use twin_transports::tls::{NodeCertificates, NodeKey, SERVER_NAME};
 use twin_wires::TestNetwork;
@@ -183,7 +183,7 @@ impl Member {
             state_format,
             encrypts: Some(false),
             renewed: None,
-            features: features().names(),
+            features: twin_cluster::announced_features(),
         };
         join(&[self.wire.to_string()], &key.as_guest(&token.ca).unwrap(), &request).await
     }
@@ -220,7 +220,7 @@ impl Member {
     ) -> (Self, JoinedCluster) {
         let socket = free();
         let wire = wires.to(socket).unwrap();
-        let (joined, files) = self.admit(token, name, directory.path(), wire, FORMAT_READ).await.unwrap();
+        let (joined, files) = self.admit(token, name, directory.path(), wire, FORMAT_VERSION).await.unwrap();
         for (name, content) in files {
             std::fs::write(directory.path().join(name), content).unwrap();
         }

@@ -1,9 +1,5 @@
 //! Dates and amounts as a spreadsheet writes them to a CSV file.
 
-use serde::Deserialize;
-use twin_core::json::parse;
-use twin_price_list::{HeldValues, ListOptions, PriceList};
-
 use crate::reading::read;
 
 const ISO: &str = r#"{"x": "2026-12-01"}"#;
@@ -92,19 +88,6 @@ fn an_option_decides_the_order_of_dates() {
     assert_eq!(column(&cells, ISO, "column x=day-first"), format!(r#""2027-01-05" "2027-03-04" {faults}"#));
     assert_eq!(column(&cells, "{}", "column x=month-first"), format!(r#""2027-05-01" "2027-03-04" {faults}"#));
     assert_eq!(column(&cells[..1], ISO, "column x=text"), r#""05.01.2027""#);
-}
-
-#[test]
-fn an_earlier_release_reads_the_summary_of_dates() {
-    type Types = Vec<(String, String)>;
-    #[derive(Deserialize)]
-    #[expect(dead_code, reason = "the released layout")]
-    struct Released(Types, Types, Option<Vec<String>>, Option<Vec<String>>, Option<String>, (u64, bool));
-    let field = &PriceList::read(b"id,x\na,1", &ListOptions::default()).unwrap().fields()[0];
-    let mut held = HeldValues::default();
-    held.add(field, "label-1", &parse(ISO.as_bytes(), "held").unwrap(), None);
-    let released: Released = rmp_serde::from_slice(&rmp_serde::to_vec(&held).unwrap()).unwrap();
-    assert_eq!(released.4.as_deref(), Some("label-1 (2026-12-01)"));
 }
 
 #[test]

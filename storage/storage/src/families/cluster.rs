@@ -7,13 +7,9 @@
 //! - site moves: the registry's record of each move, a cell's record of a site that arrived or left, and copied parts
 //!   that are not installed yet;
 //! - bulk changes: each change, each site's share of it, and the progress of each twin;
-//! - wills of devices and histories of twins, under keys that earlier releases leave out of backups.
+//! - wills of devices and histories of twins.
 //!
 //! Key: one byte for the type of row, then the id of its subject. Key format version 1.
-//!
-//! Certificates and events have no families of their own because a node of an earlier release stops when it encounters
-//! an unknown family. In this family, such a node reads only the cluster's own row, and merely stores and replicates
-//! the other rows.
 
 use bytes::Bytes;
 use twin_core::event::EventNo;
@@ -29,10 +25,9 @@ pub(super) const DEVICE_CERTIFICATE: u8 = 1;
 pub(super) const AWS_CERTIFICATE: u8 = 2;
 pub(super) const EVENT: u8 = 3;
 pub(super) const EVENTS_GONE: u8 = 4;
-/// Second key byte of AWS sessions. Their first byte is [`EVENTS_GONE`], so that earlier releases leave them out of
-/// backups.
+/// Second key byte of AWS sessions. Their first byte is [`EVENTS_GONE`].
 pub(super) const AWS_SESSION: u8 = 0;
-/// Second key byte of wills, which follows `EVENTS_GONE` for the same reason as [`AWS_SESSION`].
+/// Second key byte of wills, which also follows `EVENTS_GONE`.
 pub(super) const WILL: u8 = 1;
 /// Second key byte of histories, after `EVENTS_GONE`. This release includes histories in backups. Because their first
 /// key byte is `EVENTS_GONE`, the release at commit 56b42b77 skips them in a backup, restore or recovery; an unknown
@@ -152,7 +147,7 @@ pub fn events_gone() -> Bytes {
 }
 
 /// The key of an AWS shadow client's session, from its certificate's hash and its client id. The key shares its first
-/// byte with [`events_gone`], because earlier releases leave all keys with that first byte out of backups.
+/// byte with [`events_gone`].
 pub fn aws_session(sha256: &[u8; 32], client_id: &str) -> Bytes {
     [&aws_sessions_of(sha256), client_id.as_bytes()].concat().into()
 }

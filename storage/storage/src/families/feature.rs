@@ -1,20 +1,15 @@
-//! The named [cluster features](crate::ClusterFeature) that are in use, in the registry.
+//! The cluster's version, in the registry. A cluster that once had version 6 also has an empty row for each named
+//! feature of that version.
 //!
-//! Key: the feature's name as text. Key format version 1.
+//! Key: a name as text. Key format version 1.
 
 use bytes::Bytes;
 
-use super::{Family, KeyError};
+use super::Family;
 
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::Feature;
 
-/// The key of a feature's row.
-pub fn key(name: &str) -> Bytes {
-    Bytes::copy_from_slice(name.as_bytes())
-}
-
-/// The name of the feature that a row belongs to.
-pub fn decode(key: &[u8]) -> Result<&str, KeyError> {
-    super::text(FAMILY, key)
-}
+/// The key of the row with the cluster's version. A node of version 6 takes the row for a feature that it lacks, and
+/// refuses to start.
+pub const VERSION: Bytes = Bytes::from_static(b"cluster-version");

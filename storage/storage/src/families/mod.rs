@@ -12,7 +12,7 @@
 //! [`RowType`] declares the owner of every type of row in these families.
 //!
 //! To add a family, add a file like `list_line.rs`, append it to `families!` and raise `FAMILY_COUNT`. Append a
-//! [`RowType`] with its owner and `.needing(…)` for each type of row. Rows of [`RowOwner::Site`] move and are deleted
+//! [`RowType`] with its owner for each type of row. Rows of [`RowOwner::Site`] move and are deleted
 //! with their site; start their keys with `site_prefix`.
 
 pub mod automation;
@@ -45,8 +45,6 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use twin_core::ids::{SiteId, TwinId};
-
-use crate::open::{FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 /// How many families there are.
 pub(crate) const FAMILY_COUNT: usize = 21;
@@ -105,7 +103,7 @@ families! {
     SiteDevice = 14, "site_device";
     /// A twin's latest alarms, see [`twin_alarms`].
     TwinAlarms = 15, "twin_alarms";
-    /// Registry: the named cluster features in use, see [`feature`].
+    /// Registry: the cluster's version, see [`feature`].
     Feature = 16, "feature";
     /// Rules, alarms, reminders, series and the queues of sinks, see [`automation`].
     Automation = 17, "automation";
@@ -133,11 +131,6 @@ impl Family {
     /// Whether backups include the row with this key, and recoveries keep it. True for a key of an undeclared row type.
     pub fn is_backed_up(self, key: &[u8]) -> bool {
         RowType::of(self, key).map_or(true, |row_type| row_type.is_backed_up)
-    }
-
-    /// The minimum format version of a state file that holds a row of this family.
-    pub const fn file_format(self) -> u32 {
-        if self.number() < Self::Feature.number() { FORMAT_VERSION } else { FORMAT_NAMED_FEATURES }
     }
 
     /// The family's index in per-family arrays.
@@ -272,10 +265,6 @@ mod tests {
         assert_eq!(cluster::decode(&cluster::events_gone()), Ok(cluster::ClusterRowKind::EventsGone));
         let session = cluster::decode(&cluster::aws_session(&[7; 32], "é"));
         assert_eq!(session, Ok(cluster::ClusterRowKind::AwsSession([7; 32], "é".to_owned())));
-        assert!(
-            !Family::Cluster.is_backed_up(&cluster::aws_session(&[7; 32], "")),
-            "earlier releases leave it out of backups"
-        );
         assert_eq!(cluster::decode(&cluster::site_move(&site)), Ok(cluster::ClusterRowKind::SiteMove(site.clone())));
         assert_eq!(cluster::decode(&cluster::site_mark(&site)), Ok(cluster::ClusterRowKind::SiteMark(site.clone())));
         assert_eq!(
@@ -318,12 +307,11 @@ mod tests {
     }
 
     #[test]
-    fn twin_history_is_backed_up_under_a_key_that_the_previous_release_skips() {
+    fn twin_history_is_backed_up() {
         let lamp = TwinId::new("lamp-7").expect("a valid id");
         let key = cluster::history(&lamp);
         assert_eq!(cluster::decode(&key), Ok(cluster::ClusterRowKind::History(lamp)));
         assert!(Family::Cluster.is_backed_up(&key) && key.starts_with(&cluster::histories()));
-        assert!(key.starts_with(&cluster::events_gone()), "56b42b77 looks at the first byte alone");
     }
 
     #[test]

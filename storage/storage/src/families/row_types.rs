@@ -1,5 +1,4 @@
-//! Every type of row, declared once: its keys, its owner, whether it is backed up, and the cluster feature that it
-//! needs.
+//! Every type of row, declared once: its keys, its owner, and whether it is backed up.
 //!
 //! Site moves, deletion of twins and sites, backups and recoveries all follow these declarations. Backups and
 //! recoveries refuse a row of an undeclared type.
@@ -12,7 +11,6 @@ use super::cluster::{
     HISTORY, OWN, SITE_MARK, SITE_MOVE, SITE_PART, WILL,
 };
 use super::{Family, KeyError};
-use crate::ClusterFeature;
 
 /// The declaration of a type of row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +27,6 @@ pub struct RowType {
     pub owner: RowOwner,
     /// Whether backups and recoveries keep the rows.
     pub is_backed_up: bool,
-    /// The feature that all nodes must support before a row is written.
-    pub feature: Option<ClusterFeature>,
 }
 
 /// The owner of a type of row.
@@ -71,8 +67,8 @@ macro_rules! row_types {
         impl RowType {
             $($(#[$doc])* pub const $constant: Self = $declaration;)*
 
-            /// All row types. A site move copies the site's rows in this order and installs them in reverse, so do not
-            /// reorder types that have been released.
+            /// All row types. A site move copies the site's rows in this order and installs them in reverse, so never
+            /// reorder them.
             pub const ALL: &[Self] = &[$(Self::$constant,)*];
         }
     };
@@ -93,8 +89,7 @@ row_types! {
     /// A twin in its site's index.
     SITE_TWIN = Self::new("Twins", Family::SiteTwin, RowOwner::SiteIndex);
     /// A twin's progress in a change.
-    CHANGE_TWIN = Self::shared("Changes", &[CHANGE_TWIN], RowOwner::Site(SiteLocator::NumberedKey(&Self::CHANGE)))
-        .needing(ClusterFeature::CHANGES);
+    CHANGE_TWIN = Self::shared("Changes", &[CHANGE_TWIN], RowOwner::Site(SiteLocator::NumberedKey(&Self::CHANGE)));
 
     /// A twin's tags and versions.
     TWIN_HEAD = Self::new("TwinHead", Family::TwinHead, RowOwner::Twin);
@@ -127,14 +122,14 @@ row_types! {
     NODE = Self::new("Node", Family::Node, RowOwner::Registry);
     /// An admin token.
     TOKEN = Self::new("Token", Family::Token, RowOwner::Registry);
-    /// A named cluster feature that is in use.
+    /// The cluster's version, or a named feature of version 6.
     FEATURE = Self::new("Feature", Family::Feature, RowOwner::Registry);
     /// A change of many twins.
-    CHANGE = Self::shared("Change", &[CHANGE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
+    CHANGE = Self::shared("Change", &[CHANGE], RowOwner::Registry);
     /// A site's share of a change.
-    CHANGE_SITE = Self::shared("ChangeSite", &[CHANGE_SITE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
+    CHANGE_SITE = Self::shared("ChangeSite", &[CHANGE_SITE], RowOwner::Registry);
     /// A line of a price list that selects twins by tags.
-    LIST_LINE = Self::new("ListLine", Family::ListLine, RowOwner::Registry).needing(ClusterFeature::LIST_KEYS);
+    LIST_LINE = Self::new("ListLine", Family::ListLine, RowOwner::Registry);
     /// An invitation for boxes.
     INVITATION = Self::enrolment("Invitation", &[1]);
     /// The accepted serial number of a box.
@@ -153,13 +148,13 @@ row_types! {
     /// The version floor of a slot of twin ids.
     HOME_SLOT = Self::new("HomeSlot", Family::HomeSlot, RowOwner::Placement);
     /// A site's claim to a twin id.
-    CLAIM = Self::shared("Claim", &[OWN], RowOwner::Placement).needing(ClusterFeature::CELLS);
+    CLAIM = Self::shared("Claim", &[OWN], RowOwner::Placement);
     /// A site's latest move, in the registry.
-    SITE_MOVE = Self::shared("SiteMove", &[SITE_MOVE], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    SITE_MOVE = Self::shared("SiteMove", &[SITE_MOVE], RowOwner::Placement).transient();
     /// A cell's record of a site's latest move.
-    SITE_MARK = Self::shared("SiteMark", &[SITE_MARK], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    SITE_MARK = Self::shared("SiteMark", &[SITE_MARK], RowOwner::Placement).transient();
     /// A copied part of an incoming site.
-    SITE_PART = Self::shared("SitePart", &[SITE_PART], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    SITE_PART = Self::shared("SitePart", &[SITE_PART], RowOwner::Placement).transient();
     /// The definitions of all rules, filters, series and sinks.
     DEFINITIONS = Self::automation("Definitions", &[1], RowOwner::Registry).singleton();
     /// The revision of the definitions, which is cheaper to poll than the definitions themselves.
@@ -188,68 +183,68 @@ row_types! {
     /// An item in a site's queue for one sink.
     QUEUE_ITEM = Self::automation("QueueItem", &[13], RowOwner::Site(SiteLocator::Key));
     /// The properties that a site's boxes may edit.
-    EDIT_POLICY = Self::automation("EditPolicy", &[32], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::STORE_EDITS);
+    EDIT_POLICY = Self::automation("EditPolicy", &[32], RowOwner::Site(SiteLocator::Key));
     /// A recent edit made on one of a site's boxes, or the counters of the site's edits.
-    SITE_EDIT = Self::automation("SiteEdit", &[33], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::STORE_EDITS);
+    SITE_EDIT = Self::automation("SiteEdit", &[33], RowOwner::Site(SiteLocator::Key));
     /// The rate limit on the delivery of contents to a site.
-    CONTENT_RATE = Self::automation("ContentRate", &[48], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CONTENT_RATES);
+    CONTENT_RATE = Self::automation("ContentRate", &[48], RowOwner::Site(SiteLocator::Key));
     /// A part of a behaviour's code.
-    CODE = Self::automation("Code", &[14], RowOwner::Registry).needing(ClusterFeature::BEHAVIOURS);
+    CODE = Self::automation("Code", &[14], RowOwner::Registry);
     /// The counters of a site's mailbox and remote messages.
-    MAILBOX = Self::automation("Mailbox", &[15], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
+    MAILBOX = Self::automation("Mailbox", &[15], RowOwner::Site(SiteLocator::Key));
     /// An item in a site's mailbox, which triggers a turn of a twin's behaviour.
-    MAIL_ITEM = Self::automation("MailItem", &[16], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
+    MAIL_ITEM = Self::automation("MailItem", &[16], RowOwner::Site(SiteLocator::Key));
     /// A message on its way to another site.
-    REMOTE_MESSAGE = Self::automation("RemoteMessage", &[17], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
+    REMOTE_MESSAGE = Self::automation("RemoteMessage", &[17], RowOwner::Site(SiteLocator::Key));
     /// A block of a series' points. A move copies blocks before it seals the site, so a cell may hold blocks of a site
     /// that belongs to another cell.
-    SERIES_BLOCK = Self::automation("SeriesBlock", &[64], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::SERIES_BLOCKS);
+    SERIES_BLOCK = Self::automation("SeriesBlock", &[64], RowOwner::Site(SiteLocator::Key));
     /// A site's tags and time zone. The row is deleted with the site's row in the registry.
-    SITE_PROFILE = Self::automation("SiteProfile", &[65], RowOwner::Registry).needing(ClusterFeature::SITE_PROFILES);
+    SITE_PROFILE = Self::automation("SiteProfile", &[65], RowOwner::Registry);
     /// A past alarm, the notes of an alarm, or a twin's departure (its snapshot before a deletion, move, replacement or
     /// retag).
-    RECORD = Self::automation("Record", &[66], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::RECORD);
+    RECORD = Self::automation("Record", &[66], RowOwner::Site(SiteLocator::Key));
     /// A cleared alarm that has not been processed for notifications yet.
-    ENDED_ALARM = Self::automation("EndedAlarm", &[80], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    ENDED_ALARM = Self::automation("EndedAlarm", &[80], RowOwner::Site(SiteLocator::Key));
     /// The escalation of an alarm, with its recipients and their pending e-mails.
-    ESCALATION = Self::automation("Escalation", &[81], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    ESCALATION = Self::automation("Escalation", &[81], RowOwner::Site(SiteLocator::Key));
     /// A period in which a twin or a site is muted.
-    MUTE = Self::automation("Mute", &[82], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    MUTE = Self::automation("Mute", &[82], RowOwner::Site(SiteLocator::Key));
     /// The response to a call with an idempotency key.
-    KEPT_CALL = Self::automation("KeptCall", &[18], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CALLS);
+    KEPT_CALL = Self::automation("KeptCall", &[18], RowOwner::Site(SiteLocator::Key));
     /// The unwatched twins of a site, with the times of their lapses.
-    SITE_LAPSES = Self::automation("SiteLapses", &[96], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::COVERAGE);
+    SITE_LAPSES = Self::automation("SiteLapses", &[96], RowOwner::Site(SiteLocator::Key));
     /// A group key or CA that admits MQTT devices.
-    GROUP_CREDENTIAL = Self::enrolment("GroupCredential", &[4]).needing(ClusterFeature::GROUP_CREDENTIALS);
+    GROUP_CREDENTIAL = Self::enrolment("GroupCredential", &[4]);
     /// A group key that was deleted or replaced. Imported keys derived from it stay revoked.
-    RETIRED_GROUP_KEY = Self::enrolment("RetiredGroupKey", &[5]).needing(ClusterFeature::GROUP_MEMBERS);
+    RETIRED_GROUP_KEY = Self::enrolment("RetiredGroupKey", &[5]);
     /// The thumbprint of an imported certificate that a group's CA has issued. The value is empty.
-    GROUP_THUMBPRINT = Self::enrolment("GroupThumbprint", &[6]).needing(ClusterFeature::GROUP_MEMBERS);
+    GROUP_THUMBPRINT = Self::enrolment("GroupThumbprint", &[6]);
     /// A person, with sessions and sign-in codes.
-    PERSON = Self::new("Person", Family::Person, RowOwner::Registry).needing(ClusterFeature::PEOPLE);
+    PERSON = Self::new("Person", Family::Person, RowOwner::Registry);
 }
 
 impl RowType {
     const fn new(name: &'static str, family: Family, owner: RowOwner) -> Self {
-        Self { name, family, prefix: &[], is_singleton: false, owner, is_backed_up: true, feature: None }
+        Self { name, family, prefix: &[], is_singleton: false, owner, is_backed_up: true }
     }
 
-    /// Declares a type in [`Family::Cluster`], which many types of earlier releases share. Put new types into a family
+    /// Declares a type in [`Family::Cluster`], which many types share. Put new types into a family
     /// of their own.
     const fn shared(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
         Self { prefix, ..Self::new(name, Family::Cluster, owner) }
     }
 
     const fn automation(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
-        Self { prefix, ..Self::new(name, Family::Automation, owner) }.needing(ClusterFeature::AUTOMATION)
+        Self { prefix, ..Self::new(name, Family::Automation, owner) }
     }
 
     const fn enrolment(name: &'static str, prefix: &'static [u8]) -> Self {
-        Self { prefix, ..Self::new(name, Family::Enrolment, RowOwner::Registry) }.needing(ClusterFeature::BOX_ENROLMENT)
+        Self { prefix, ..Self::new(name, Family::Enrolment, RowOwner::Registry) }
     }
 
     const fn content(name: &'static str, prefix: &'static [u8]) -> Self {
-        Self { prefix, ..Self::new(name, Family::Content, RowOwner::Registry) }.needing(ClusterFeature::CONTENT)
+        Self { prefix, ..Self::new(name, Family::Content, RowOwner::Registry) }
     }
 
     const fn singleton(self) -> Self {
@@ -258,10 +253,6 @@ impl RowType {
 
     const fn transient(self) -> Self {
         Self { is_backed_up: false, ..self }
-    }
-
-    const fn needing(self, feature: ClusterFeature) -> Self {
-        Self { feature: Some(feature), ..self }
     }
 
     /// Finds the type of a row.
@@ -324,7 +315,6 @@ mod tests {
     use twin_core::ids::{GatewayId, GatewayName};
 
     use super::*;
-    use crate::FORMAT_VERSION;
     use crate::families::{cluster, gateway};
 
     #[test]
@@ -345,14 +335,6 @@ mod tests {
             assert_eq!(RowType::of(row_type.family, &key), Ok(row_type));
         }
         assert!(RowType::of(Family::Cluster, &[99, 1]).is_err());
-    }
-
-    #[test]
-    fn rows_that_released_nodes_cannot_read_need_a_named_feature() {
-        for row_type in RowType::ALL.iter().filter(|row_type| row_type.family.file_format() > FORMAT_VERSION) {
-            let is_guarded = *row_type == RowType::FEATURE || row_type.feature.is_some_and(ClusterFeature::is_named);
-            assert!(is_guarded, "{} would stop a node of an earlier release", row_type.name);
-        }
     }
 
     #[test]

@@ -10,7 +10,6 @@ use super::tables::{CheckpointMetadata, GROUPS, decode, put_row_key, rows};
 use crate::failure::{DataFileKind, FailureFlag};
 use crate::families::{FAMILY_COUNT, Family};
 use crate::guard::guarded;
-use crate::open::FORMAT_VERSION;
 use crate::seal::ValueCipher;
 
 type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
@@ -27,7 +26,7 @@ type PageGuard = AccessGuard<'static, &'static [u8]>;
 /// recreated. Also, redb's in-memory state is unusable after an error. (A value that cannot be decrypted fails only its
 /// own read, since its page is intact.)
 pub(crate) struct CheckpointView {
-    /// Each family's table. `None` if the file predates the family, whose table is created with its first row.
+    /// Each family's table. From [`Family::Feature`] on, a table may be missing until its first row is written.
     families: [Option<ReadOnlyRowTable>; FAMILY_COUNT],
     groups: ReadOnlyTable<u32, &'static [u8]>,
     seal: Option<Arc<ValueCipher>>,
@@ -44,7 +43,7 @@ impl CheckpointView {
     ) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
         let open = |family: Family| match read.open_table(rows(family)) {
-            Err(redb::TableError::TableDoesNotExist(_)) if family.file_format() > FORMAT_VERSION => Ok(None),
+            Err(redb::TableError::TableDoesNotExist(_)) if family.number() >= Family::Feature.number() => Ok(None),
             table => table.map(Some),
         };
         let opened: Result<Vec<_>, redb::TableError> = Family::ALL.into_iter().map(open).collect();

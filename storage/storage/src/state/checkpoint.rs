@@ -28,7 +28,7 @@ use crate::failure::{DataFileKind, StorageFailure};
 use crate::families::Family;
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::JOURNAL_MARK_INTERVALS;
-use crate::open::raise_format_for_cells;
+use crate::open::raise_format;
 use crate::seal::ValueCipher;
 use crate::stopwatch::Stopwatch;
 
@@ -39,7 +39,7 @@ pub(crate) enum CheckpointCommand {
     Early,
     /// Makes a checkpoint now, and replies when it is done.
     Now { reply: oneshot::Sender<Result<(), StorageFailure>> },
-    /// Raises the file's format to [`crate::FORMAT_CELLS`].
+    /// Raises the file's format to [`crate::FORMAT_VERSION`].
     RaiseFormat { reply: oneshot::Sender<Result<(), StorageFailure>> },
     /// Replaces a group's state with a snapshot.
     Install {
@@ -127,7 +127,7 @@ impl Checkpointer {
                     drop(reply.send(self.install(&group, &meta, *snapshot)));
                 }
                 Ok(CheckpointCommand::RaiseFormat { reply }) => {
-                    let raised = guarded(|| raise_format_for_cells(&self.database));
+                    let raised = guarded(|| raise_format(&self.database));
                     let failed = |error| self.shared.failure.set_error(DataFileKind::State, &error);
                     drop(reply.send(raised.map_err(failed)));
                 }

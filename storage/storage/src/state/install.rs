@@ -20,7 +20,7 @@ use super::checkpoint::{Checkpointer, sealed};
 use super::group::GroupState;
 use super::prefixes;
 use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
-use super::tables::{CheckpointMetadata, put_covered, put_row_key, rows_for_writing};
+use super::tables::{CheckpointMetadata, put_covered, put_row_key, rows as table_of};
 use super::watch::KeyWatches;
 use crate::consensus::SnapshotMeta;
 use crate::failure::DataFileKind;
@@ -122,7 +122,7 @@ impl Checkpointer {
         let mut watch = Stopwatch::start();
 
         while let Some((family, first, _)) = remaining.next.clone() {
-            let mut table = rows_for_writing(write, family).map_err(io::Error::other)?;
+            let mut table = write.open_table(table_of(family)).map_err(io::Error::other)?;
             // Rows come in key order, so a cursor avoids a search per row. The cursor also rejects a stream that is out
             // of order.
             put_row_key(&mut key, prefix, &first);

@@ -34,6 +34,4 @@ pub(crate) use base::CheckpointView;
 pub(crate) use checkpoint::{CheckpointCommand, Checkpointer, sealed, spawn};
 pub(crate) use group::{GroupState, StateShared};
 pub(crate) use prefixes::{GroupKeyPrefixes, dropped_groups, end_drop};
-pub(crate) use tables::{
-    CheckpointMetadata, journal_durable, load, make_tables, put_covered, put_row_key, rows_for_writing,
-};
+pub(crate) use tables::{CheckpointMetadata, journal_durable, load, make_tables, put_covered, put_row_key, rows};

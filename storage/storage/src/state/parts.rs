@@ -13,7 +13,7 @@ use redb::{Durability, WriteTransaction};
 
 use super::checkpoint::{Checkpointer, FrozenRows, sealed};
 use super::prefixes;
-use super::tables::{put_covered, put_journal_durable, put_row_key, rows_for_writing};
+use super::tables::{put_covered, put_journal_durable, put_row_key, rows as table_of};
 use crate::families::Family;
 use crate::limits::{PACE_ROWS, STATE_PAGE_BYTES};
 use crate::stopwatch::Stopwatch;
@@ -48,7 +48,7 @@ impl Checkpointer {
                     part_bytes = 0;
                 }
 
-                let mut table = rows_for_writing(&write, family)?;
+                let mut table = write.open_table(table_of(family))?;
                 while part_bytes < self.part_bytes
                     && let Some((prefix, (row, value))) = rows.next()
                 {

@@ -15,7 +15,6 @@ use super::checkpoint::group_range;
 use super::tables::{GROUPS, rows};
 use crate::families::Family;
 use crate::limits::LEFTOVER_ROWS_DELETED;
-use crate::open::{FORMAT_CELLS, raise_format};
 
 /// Maps a group's number to its key prefix, if the two differ.
 const PREFIXES: TableDefinition<'static, u32, u32> = TableDefinition::new("group_prefixes");
@@ -36,7 +35,7 @@ pub(crate) struct GroupKeyPrefixes {
 }
 
 impl GroupKeyPrefixes {
-    /// Reads the prefixes in use. Files of earlier releases have no such tables.
+    /// Reads the prefixes in use. The tables may be missing.
     pub(crate) fn load(database: &Database) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
         let moved = read_all(&read, PREFIXES)?.into_iter().collect();
@@ -116,11 +115,10 @@ pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> R
     let mut prefixes = write.open_table(PREFIXES)?;
     if number == group {
         prefixes.remove(group)?;
-        return Ok(());
+    } else {
+        prefixes.insert(group, number)?;
     }
-    prefixes.insert(group, number)?;
-    // An earlier release would not find rows under another prefix.
-    raise_format(write, FORMAT_CELLS)
+    Ok(())
 }
 
 /// Records a prefix as a leftover, so that its rows are deleted even after a restart.

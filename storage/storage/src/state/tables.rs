@@ -10,7 +10,6 @@ use crate::codec;
 use crate::consensus::{LogId, StoredMembership};
 use crate::entry::ChainLink;
 use crate::families::Family;
-use crate::open::{FORMAT_VERSION, raise_format};
 
 /// A family's table. The key is the group prefix (four bytes, big-endian) followed by the row's key; the value is
 /// encoded by the owner of the row type.
@@ -19,29 +18,14 @@ pub(crate) type RowTable = TableDefinition<'static, &'static [u8], &'static [u8]
 /// Maps a group's number to its encoded [`CheckpointMetadata`].
 pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("groups");
 
-/// Maps [`DURABLE`] to the number of the journal's last durable frame when the row was written. Files of earlier
-/// releases have no such table until their first checkpoint. After a downgrade, the earlier release leaves the number
-/// unchanged, so the number remains a valid lower bound.
+/// Maps [`DURABLE`] to the number of the journal's last durable frame when the row was written. The table is missing
+/// until the first checkpoint.
 const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journal");
 /// Key of the only row in `JOURNAL`.
 const DURABLE: &str = "durable";
 
-pub(super) const fn rows(family: Family) -> RowTable {
+pub(crate) const fn rows(family: Family) -> RowTable {
     TableDefinition::new(family.table_name())
-}
-
-/// Opens a family's table for writing.
-///
-/// **Invariant:** the transaction that first writes a row of a newer family also raises the file to that family's
-/// format.
-pub(crate) fn rows_for_writing(
-    write: &redb::WriteTransaction,
-    family: Family,
-) -> Result<redb::Table<'_, &'static [u8], &'static [u8]>, redb::Error> {
-    if family.file_format() > FORMAT_VERSION {
-        raise_format(write, family.file_format())?;
-    }
-    Ok(write.open_table(rows(family))?)
 }
 
 /// The log position, membership and chain link that a group's checkpoint or snapshot covers.

@@ -176,7 +176,7 @@ impl OpenedFiles {
         self.openings
     }
 
-    /// The node that has claimed the files, or `None` if they are new or were written by an earlier release.
+    /// The node that has claimed the files, or `None` if no node has.
     pub fn node(&self) -> Option<&str> {
         self.node.as_deref()
     }

@@ -17,7 +17,6 @@ mod model;
 mod opening;
 mod packed;
 mod power;
-mod raised_formats;
 mod replica;
 mod restart;
 mod rolled_back;

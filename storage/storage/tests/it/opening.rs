@@ -5,7 +5,7 @@ use std::path::Path;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use twin_storage::consensus::openraft;
 use twin_storage::redb::{Database, ReadableDatabase as _, TableDefinition};
-use twin_storage::{FORMAT_READ, FORMAT_VERSION, FileLoss, OpenError, OpenedFiles, Storage, StorageOptions};
+use twin_storage::{FORMAT_PREVIOUS, FORMAT_VERSION, FileLoss, OpenError, OpenedFiles, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, batch, fresh, log_id, open, options, put, state_database};
 
@@ -142,33 +142,37 @@ fn newer_format_is_refused_with_its_version() {
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
     let database = state_database(directory.path()).expect("ours");
     let write = database.begin_write().expect("a transaction");
-    write.open_table(format).expect("there").insert("twinmesh-state", FORMAT_READ + 1).expect("written");
+    write.open_table(format).expect("there").insert("twinmesh-state", FORMAT_VERSION + 1).expect("written");
     write.commit().expect("written");
     drop(database);
     let error = refused(directory.path());
-    assert!(matches!(error, OpenError::Newer { found, .. } if found == FORMAT_READ + 1), "{error}");
+    assert!(matches!(error, OpenError::Newer { found, .. } if found == FORMAT_VERSION + 1), "{error}");
 }
 
-#[test]
-fn state_file_of_format_1_is_upgraded_on_opening() {
+#[tokio::test]
+async fn state_file_gets_the_previous_format_on_opening_and_the_newest_only_on_request() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
+    let stored_format = || {
+        let database = state_database(directory.path()).expect("ours");
+        let table = database.begin_read().expect("a transaction").open_table(format).expect("there");
+        table.get("twinmesh-state").expect("readable").expect("there").value()
+    };
     let database = state_database(directory.path()).expect("ours");
     let write = database.begin_write().expect("a transaction");
-    for family in ["token", "site_device"] {
-        let table: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new(family);
-        assert!(write.delete_table(table).expect("a table"), "{family} is there");
-    }
-    write.open_table(format).expect("there").insert("twinmesh-state", 1).expect("written");
+    write.open_table(format).expect("there").insert("twinmesh-state", 3).expect("written");
     write.commit().expect("written");
     drop(database);
+
     open(directory.path()).shutdown().expect("clean");
-    let database = state_database(directory.path()).expect("ours");
-    let read = database.begin_read().expect("a transaction");
-    let found =
-        read.open_table(format).expect("there").get("twinmesh-state").expect("readable").expect("there").value();
-    assert_eq!(found, FORMAT_VERSION);
+    assert_eq!(stored_format(), FORMAT_PREVIOUS);
+
+    let storage = open(directory.path());
+    storage.raise_format().await.expect("raised");
+    storage.shutdown().expect("clean");
+    open(directory.path()).shutdown().expect("clean");
+    assert_eq!(stored_format(), FORMAT_VERSION);
 }
 
 #[tokio::test]
@@ -248,21 +252,6 @@ fn foreign_or_newer_journal_is_refused_with_a_specific_error() {
     half[..8192].fill(0);
     std::fs::write(&path, half).expect("written");
     assert!(matches!(refused(directory.path()), OpenError::Replaced { .. }));
-}
-
-#[test]
-fn pre_journal_log_format_is_refused_with_backup_advice() {
-    let (directory, storage) = fresh();
-    storage.shutdown().expect("clean");
-    let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
-    let database = Database::open(directory.path().join("log.redb")).expect("ours");
-    let write = database.begin_write().expect("a transaction");
-    write.open_table(format).expect("there").insert("twinmesh-log", 2).expect("written");
-    write.commit().expect("written");
-    drop(database);
-    let error = refused(directory.path());
-    assert!(matches!(error, OpenError::Older { found: 2, .. }), "{error}");
-    assert!(error.to_string().contains("twinctl backup"), "{error}");
 }
 
 #[tokio::test]
@@ -476,7 +465,7 @@ async fn size_of_a_discarded_torn_write_is_reported() {
 #[test]
 fn unclaimed_files_are_claimed_once_and_files_of_two_nodes_are_refused() {
     let (one, two) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    // Create unclaimed files, as an earlier release did.
+    // Create unclaimed files.
     drop(open(one.path()));
     let claimed = |directory: &std::path::Path, node: &str| {
         let mut files = OpenedFiles::open(options(directory))?;

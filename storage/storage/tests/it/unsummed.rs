@@ -1,4 +1,4 @@
-//! State files of earlier releases, which have no page checksums.
+//! State files without page checksums.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::world::{CELL, append, apply, barrier, batch, bytes, fresh, open, opti
 
 const PAGE_BYTES: usize = 4096;
 
-/// Rewrites the state file without checksums, as an earlier release would have written it.
+/// Rewrites the state file without checksums.
 fn remove_checksums(directory: &Path) {
     let path = directory.join("state.redb");
     let file = ChecksummedFile::at(&path).expect("ours");

@@ -9,12 +9,11 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct Coverage {
-    /// Whether coverage is on.
+    /// Always true: values expire, and lapses raise alarms.
     pub enabled: bool,
-    /// Whether a configuration change that causes a loss of coverage must be confirmed.
+    /// Always true: a configuration change that causes a loss of coverage must be confirmed.
     pub explicit: bool,
-    /// Whether templates may define watches, and lapses of binding limits open alarms.
-    #[serde(default)]
+    /// Always true: templates may define watches, and lapses of binding limits open alarms.
     pub limits: bool,
 }
 

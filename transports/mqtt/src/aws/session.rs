@@ -25,7 +25,6 @@ use super::topic;
 use crate::commands::{TwinCommandSender, unexpected};
 use crate::disconnect::SiteDeviceGuard;
 use crate::ended::DisconnectReason;
-use crate::limits::SHADOW_VERSIONS_RETRY_AFTER;
 use crate::link::DeviceMailbox;
 use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};
 use crate::packet::ClientPacket;
@@ -50,9 +49,6 @@ pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) attachment: Option<SiteDeviceGuard<B>>,
     /// The earliest time for the next attempt to attach.
     pub(super) attach_at: Instant,
-    /// The earliest time for the next attempt to give a thing's shadows their own versions. Such attempts fail while
-    /// nodes of earlier releases are in the cluster.
-    separate_versions_at: Instant,
     last_packet_at: Instant,
     /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, SubscribedThing>,
@@ -88,7 +84,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             link,
             attachment: None,
             attach_at: Instant::now(),
-            separate_versions_at: Instant::now(),
             last_packet_at: Instant::now(),
             things: HashMap::new(),
             own_topics: OwnTopics::default(),
@@ -228,14 +223,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         thing: &TwinId,
         view: &TwinView,
     ) -> Result<bool, DisconnectReason> {
-        if Instant::now() < self.separate_versions_at || view.shadow_versions().map_err(unreadable)?.is_some() {
+        if view.shadow_versions().map_err(unreadable)?.is_some() {
             return Ok(false);
         }
 
         let answer = self.command_sender(thing).ask(TwinCommand::Note(DeviceNote::OwnShadowVersions), 0).await?;
         if let Err(refusal) = &answer {
             tracing::debug!(%thing, %refusal, "the thing's shadows still share one version");
-            self.separate_versions_at = Instant::now() + SHADOW_VERSIONS_RETRY_AFTER;
         }
         Ok(answer.is_ok())
     }
@@ -445,7 +439,6 @@ mod tests {
             link,
             attachment: None,
             attach_at: Instant::now(),
-            separate_versions_at: Instant::now(),
             last_packet_at: Instant::now(),
             things: HashMap::new(),
             own_topics: OwnTopics::default(),

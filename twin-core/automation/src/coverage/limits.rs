@@ -119,11 +119,7 @@ impl Definitions {
     /// Returns true if any value that the rule reads is beyond a binding limit.
     pub(crate) fn is_still_outside(&self, rule: &Rule, twin: TwinFields<'_>) -> bool {
         let is_exceeded = |limit: &TwinLimit<'_>| Side::ALL.into_iter().any(|side| limit.excess(side, twin).is_some());
-        self.has_limits
-            && self
-                .binding_limits(twin)
-                .iter()
-                .any(|limit| rule.reads_value(&limit.property.path) && is_exceeded(limit))
+        self.binding_limits(twin).iter().any(|limit| rule.reads_value(&limit.property.path) && is_exceeded(limit))
     }
 }
 
@@ -154,7 +150,7 @@ impl Subject<'_> {
         let guards: Vec<&Rule> =
             readers.iter().copied().filter(|rule| rule.could_guard(limit, side, self.twin)).collect();
 
-        // In templates of earlier releases, a minimum is for display only. So a minimum with neither a guard nor a
+        // A minimum may be meant for display only. So a minimum with neither a guard nor a
         // watch is checked only for `outside`; all other lapses are reported on the maximum's pair.
         let lapse = if guards.is_empty() && side == Side::Min && !is_watched {
             self.outside_lapse(limit, side, &readers, &guards)

@@ -188,16 +188,7 @@ impl DefinitionSet {
     }
 }
 
-impl StoredDefinition {
-    /// Returns true if a behaviour's body uses features that releases without support for calls cannot parse.
-    pub fn uses_calls(&self) -> bool {
-        let Some(members) = self.body.as_object() else { return false };
-        let is_new =
-            |cause: &Value| [CauseKind::Call, CauseKind::Method].iter().any(|kind| cause.as_str() == Some(kind.name()));
-        members.contains_key("fromGateways")
-            || matches!(members.get("on"), Some(Value::Array(on)) if on.iter().any(is_new))
-    }
-}
+impl StoredDefinition {}
 
 fn take_previous(body: &mut Value) -> Option<Value> {
     if let Value::Object(members) = body { members.remove(PREVIOUS) } else { None }

@@ -14,7 +14,7 @@ use super::filter::Filter;
 use super::series::Series;
 use super::template::{LimitedProperty, Template};
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
-use super::{Coverage, SinkFormat, StoredDefinition};
+use super::{SinkFormat, StoredDefinition};
 use crate::agenda::Agenda;
 use crate::alarm::AlarmSource;
 use crate::block::BlockLayout;
@@ -32,10 +32,6 @@ pub struct Definitions {
     /// See [`DefinitionSet::sweep_revision`].
     pub sweep_revision: u64,
     restored_revision: u64,
-    /// Whether [`DefinitionSet::coverage`] is enabled.
-    pub has_coverage: bool,
-    /// Whether lapses of binding limits open alarms.
-    pub has_limits: bool,
     /// The rules, including those generated from watches.
     pub rules: Vec<Rule>,
     /// The sinks.
@@ -75,8 +71,6 @@ impl Definitions {
     pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
         all.restored_revision = set.restored_revision;
-        all.has_coverage = set.coverage != Coverage::Off;
-        all.has_limits = set.coverage == Coverage::Limits;
 
         for stored in &set.all {
             match stored.kind {
@@ -236,7 +230,7 @@ impl Definitions {
             matches!(twin.section(SectionKind::Reported, path), Some(Scalar::Integer(_) | Scalar::Float(_)))
         };
         let numbers = paths.iter().filter(is_number).cloned().collect();
-        MonitoredValues { paths, numbers, step_ms: kept.map(|series| series.step_ms).min(), expire: self.has_coverage }
+        MonitoredValues { paths, numbers, step_ms: kept.map(|series| series.step_ms).min(), expire: true }
     }
 
     /// The definitions that boxes get.

@@ -18,7 +18,7 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     match stored.kind {
         DefinitionKind::Rule if stored.runs_in_store() => {
             sent.retain(|name, _| !matches!(&**name, "where" | "required" | "translations"));
-            // Agents of earlier releases would skip a rule whose alarm has custom text.
+            // The cell words the alarm, so a box needs only its severity.
             if let Some(Value::Object(alarm)) = sent.get_mut("alarm") {
                 alarm.retain(|name, _| &**name == "severity");
             }

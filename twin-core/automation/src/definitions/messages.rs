@@ -71,14 +71,7 @@ fn twin_pattern(text: &str) -> Result<Template, String> {
 }
 
 impl StoredDefinition {
-    /// Returns true if this is a template whose `messages` has the member `history`, which earlier releases cannot
-    /// parse.
-    pub fn has_stored_readings(&self) -> bool {
-        let messages = self.body.as_object().and_then(|members| members.get("messages")?.as_object());
-        messages.is_some_and(|members| members.contains_key("history"))
-    }
-
-    /// Returns true if this is a template with `messages`, which earlier releases cannot parse.
+    /// Returns true if this is a template with `messages`.
     pub fn has_messages(&self) -> bool {
         self.kind == DefinitionKind::Template
             && self.body.as_object().is_some_and(|members| members.contains_key("messages"))

@@ -28,7 +28,6 @@ pub use schedule::Schedule;
 pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
 pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
-pub use stored::Coverage;
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
 pub use template::{
     APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX, Side,

@@ -93,7 +93,7 @@ impl Series {
 }
 
 impl StoredDefinition {
-    /// Returns true if this is a series whose points are stored in blocks, which earlier releases cannot read.
+    /// Returns true if this is a series whose points are stored in blocks.
     pub fn uses_blocks(&self) -> bool {
         self.kind == DefinitionKind::Series && (self.has_member("keep") || self.has_member("decimals"))
     }

@@ -93,8 +93,8 @@ record! {
         pub client_key: Option<String> = None,
         /// Previous signing secrets, oldest first, each with the time until which it is still used for signing.
         pub former_secrets: Vec<(String, WallTime)> = Vec::new(),
-        /// Whether the names of InfluxDB fields depend on the value's type. Sinks created by earlier releases keep
-        /// their field names, because dashboards query them.
+        /// Whether the names of InfluxDB fields depend on the value's type. A sink that was stored without this flag
+        /// keeps its field names, because dashboards query them.
         pub has_typed_fields: bool = false,
     }
 }
@@ -283,12 +283,6 @@ impl Sink {
     /// exclude that site.
     pub fn selects(&self, fields: TwinFields<'_>) -> bool {
         self.selector.selects(fields)
-    }
-
-    /// Returns true if the sink has nothing in `send` or `readings`, like a sink that only notification policies use.
-    /// Always true for e-mail and heartbeat sinks.
-    pub const fn is_for_policies(&self) -> bool {
-        self.send.is_empty() && self.readings.is_empty()
     }
 
     /// Returns true if the sink sends alarms.

@@ -114,8 +114,7 @@ record! {
         /// The revision at the last restore or recovery. Revision numbers below this one do not reliably show which
         /// edits a twin has seen.
         pub restored_revision: u64 = 0,
-        /// The level of the named feature `coverage`.
-        pub coverage: Coverage = Coverage::Off,
+        coverage: StoredCoverage = StoredCoverage::Off,
         /// Former versions of the templates whose `min` or `max` was edited, each with the time until which it applied,
         /// oldest first.
         pub former_limits: Vec<(WallTime, StoredDefinition)> = Vec::new(),
@@ -124,18 +123,14 @@ record! {
     }
 }
 
-/// The level of the coverage feature. With coverage on, values expire, and late readings and directly connected devices
-/// raise alarms. Once on, it stays on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Coverage {
-    /// Disabled. This is the state after an upgrade, because an upgrade alone must not notify anybody.
-    #[default]
+/// Whether the twins and boxes have been told that coverage is on. Coverage is on whatever is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum StoredCoverage {
     Off,
-    /// Enabled automatically by the first alarm rule of a new cluster.
     Automatic,
-    /// Enabled at an operator's request.
     Explicit,
-    /// Like [`Self::Explicit`], and binding limits are enforced. Needs the named feature `limits`.
+    /// The only variant that is written.
+    #[default]
     Limits,
 }
 
@@ -147,7 +142,7 @@ impl DefinitionSet {
             sweep_revision: 1,
             all: Vec::new(),
             restored_revision: 0,
-            coverage: Coverage::Off,
+            coverage: StoredCoverage::Limits,
             former_limits: Vec::new(),
             watch_series: Vec::new(),
         }
@@ -218,14 +213,15 @@ impl DefinitionSet {
         self.check_limits(kind, size_bytes)
     }
 
-    /// Turns coverage on. This wakes the twins that have a fault, and makes boxes fetch the list of expiring values
-    /// again.
-    pub fn enable_coverage(&mut self, how: Coverage) {
-        if self.coverage < how {
-            self.coverage = how;
+    /// Converts a set that was stored with coverage or limits off. This wakes the twins that have a fault, and makes
+    /// boxes fetch the list of expiring values again. Returns whether the set has changed.
+    pub fn enable_coverage(&mut self) -> bool {
+        let was_off = std::mem::take(&mut self.coverage) != StoredCoverage::Limits;
+        if was_off {
             self.revision += 1;
             self.sweep_revision = self.revision;
         }
+        was_off
     }
 
     /// Pauses a sink with `reason`, or resumes it if `reason` is `None`. Returns whether the sink exists.
@@ -293,7 +289,7 @@ impl DefinitionSet {
     }
 }
 
-/// Converts the body's durations to ISO 8601 format, because older nodes and agents cannot parse short forms such as
+/// Converts the body's durations to ISO 8601 format, which is the stored form of a short duration such as
 /// `5m`.
 fn write_durations_in_iso(kind: DefinitionKind, body: &mut Value) {
     let Value::Object(members) = body else { return };

@@ -34,7 +34,7 @@ pub(crate) use self::limits::{Excess, LimitedProperty, NoReading, TwinLimit};
 pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
 pub use self::site_tags::SITE_TAG_PREFIX;
 use super::wording::translations;
-use super::{DefinitionKind, Definitions, MessageMap, StoredDefinition};
+use super::{Definitions, MessageMap, StoredDefinition};
 use crate::body::Body;
 use crate::fields::{Selector, TwinFields};
 use crate::limits::ADMITTED_MAX;
@@ -160,13 +160,7 @@ impl Template {
     }
 }
 
-impl StoredDefinition {
-    /// Returns true if this is a template that reads its site's tags, or takes a limit from a device's own tags.
-    pub fn has_exceptions(&self) -> bool {
-        self.kind == DefinitionKind::Template
-            && Template::parse(self).is_ok_and(|template| template.reads_site_tags || !template.limit_tags.is_empty())
-    }
-}
+impl StoredDefinition {}
 
 fn section(body: &Body<'_>, kind: SectionKind) -> Result<Members, Refusal> {
     let members = body.read(kind.name(), "an object", Value::as_object)?.cloned().unwrap_or_default();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
-use twin_core::value::Value;
 
-use super::{DefinitionKind, Rule, StoredDefinition};
+use super::Rule;
 use crate::body::Body;
 use crate::fields::dotted;
 use crate::limits::{ACTIONS_MAX, INSTRUCTION_CHARS_MAX, LANGUAGES, TITLE_CHARS_MAX};
@@ -74,18 +73,6 @@ impl Rule {
             actions: if own.actions.is_empty() { fallback.actions } else { own.actions },
             property: self.reads().find(|(kind, _)| *kind == SectionKind::Reported).map(|(_, path)| dotted(path)),
         }
-    }
-}
-
-impl StoredDefinition {
-    /// Does the definition need the cluster feature `managers`?
-    pub fn has_wording(&self) -> bool {
-        let table = |name| self.body.as_object().and_then(|body| body.get(name)?.as_object()).into_iter().flatten();
-        let has_absolute = |value: &Value| value.as_object().is_some_and(|members| members.contains_key("absolute"));
-        matches!(self.kind, DefinitionKind::Rule | DefinitionKind::Template)
-            && (self.has_member("translations")
-                || table("alarm").any(|(name, _)| AlarmWords::MEMBERS.contains(&&**name))
-                || table("properties").any(|(_, description)| has_absolute(description)))
     }
 }
 

@@ -44,8 +44,7 @@ twin_core::requests! {
         /// Long-polls for up to [`WATCH_MS`](crate::limits::WATCH_MS), until the revisions of the definitions that
         /// concern boxes differ from the given ones.
         Watch(Vec<u64>) -> Vec<u64> { Watch(revisions) => revisions },
-        /// Asks which values of these twins a rule or a series reads. Nodes of earlier releases support only
-        /// [`Self::Monitored`].
+        /// Asks which values of these twins a rule or a series reads.
         MonitoredValues(Vec<TwinId>) -> (Vec<MonitoredValues>, Vec<Option<usize>>) {
             MonitoredValues { distinct, indexes } => (distinct, indexes),
         },
@@ -107,7 +106,7 @@ record! {
         pub paths: Vec<Path>,
         /// The shortest step among the twin's kept series. The box should deliver at least one polled value per step.
         pub step_ms: Option<u64>,
-        /// Whether numeric values expire, which they do if the cluster has the feature `coverage`.
+        /// Whether numeric values expire.
         pub expire: bool,
         /// The properties whose value in the cluster's twin is a number. The box tracks these even if it has never seen
         /// the device report them, so that they also expire.
@@ -211,8 +210,7 @@ record! {
         pub revision: u64,
         /// The members of the definition's body, except those that refer to tags.
         pub body: Value,
-        /// A rule's `during`. Kept outside `body`, because earlier releases would refuse an unknown member there. Those
-        /// releases run the rule at all hours.
+        /// A rule's `during`. It is sent outside `body`.
         pub during: Option<Value> = None,
     }
 }
@@ -264,9 +262,9 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
 mod tests {
     use super::*;
 
-    /// The fields are in the order of the tuple variants that earlier releases, such as commit 645a0f67, send.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             BoxRequest::Sync { twins: Vec::new(), known: vec![1] },
             BoxRequest::Code { twin: "a".parse().unwrap(), revision: 1, offset: 2 },

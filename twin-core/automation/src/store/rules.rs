@@ -201,9 +201,6 @@ impl StoreTwin {
                         self.evaluation.is_overtaken |= is_active && assignment.has_other_editor;
                         of_cell
                     }
-                    // Nodes of earlier releases do not report flapping. Keep the box's own flag, or the box would
-                    // resend the firing after each sync.
-                    Some(own) if assignment.alarms.is_none() => RuleRun { is_flapping: own.is_flapping, ..of_cell },
                     _ => of_cell,
                 });
             }

@@ -103,9 +103,6 @@ impl Watch<'_> {
             }
             return;
         };
-        if turn.hooked.twin().is_direct() && !turn.definitions.has_coverage {
-            return;
-        }
 
         let mut alarm_at = turn.hooked.now();
         if self.offline.as_ref().is_none_or(|period| period.cause != offline.cause) {

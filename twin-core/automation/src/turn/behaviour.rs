@@ -113,8 +113,6 @@ impl TwinBehaviour<'_> {
             self.merge(turn, CauseKind::Reported, reports);
         } else if current != basis {
             return TwinResponse::Stale;
-        } else if reminders.output_needs_many(turn, &outcome) {
-            return TwinResponse::NeedsManyReminders;
         } else {
             if outcome.as_ref().is_ok_and(|output| lacks_room_for(turn, output)) {
                 if !self.has_waited_for_room(turn) {
@@ -265,7 +263,7 @@ impl TwinBehaviour<'_> {
             }
         }
         if let Some(new) = &output.remind {
-            reminders.check_room(turn, "/remind", new, output.cancel.as_ref())?;
+            reminders.check_room("/remind", new, output.cancel.as_ref())?;
         }
         Ok(())
     }

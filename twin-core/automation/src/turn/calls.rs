@@ -27,7 +27,7 @@ pub(super) struct Calls<'t> {
 }
 
 impl Calls<'_> {
-    /// Applies the result of a call. The response is `Stale`, `NeedsManyReminders` or `Completed`.
+    /// Applies the result of a call. The response is `Stale` or `Completed`.
     pub(super) fn complete(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -48,9 +48,6 @@ impl Calls<'_> {
         }
         if outcome.as_ref().is_ok_and(|output| lacks_room_for(turn, output)) {
             return Err(mailbox_full());
-        }
-        if reminders.output_needs_many(turn, &outcome) {
-            return Ok(TwinResponse::NeedsManyReminders);
         }
 
         twin_behaviour.drop_if_unselected(turn);

@@ -40,12 +40,6 @@ pub trait Environment {
         None
     }
 
-    /// May a twin have more reminders than can fire in one turn? `None` if the cell must first query the cluster's
-    /// features.
-    fn has_many_reminders(&self) -> Option<bool> {
-        Some(true)
-    }
-
     /// Counts a write that a filter refused.
     fn filter_refused(&self) {}
 }

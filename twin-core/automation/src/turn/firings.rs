@@ -3,11 +3,6 @@
 //! **Invariant:** a box decides only whether a rule is active. The written values, the held properties and the alarm
 //! come from the cell's own state and its current definition, as for any rule. So they survive the loss of the box, and
 //! end with the rule.
-//!
-//! A leader of an earlier release drops the held values from the agenda, and keeps the rule active. An upgraded leader
-//! then treats the properties that have the rule's values as held. Until the leader is upgraded, an edited or deleted
-//! rule may leave its values behind, a manually cleared alarm stays cleared, and agents may take up to a minute to get
-//! changed definitions.
 
 use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
@@ -27,7 +22,7 @@ use crate::evaluator::{Limits, RuleWrite};
 use crate::phase::RulePhase;
 use crate::store::{Edit, Firing, Overruling, PropertyEdit, SubmittedEdit, lookup};
 
-/// The active store rules for which an earlier release stored only the name, without a `RuleState`.
+/// The active store rules for which only the name is stored, without a `RuleState`.
 pub(super) fn store_rules_without_state<'a>(
     active: &'a [DefinitionName],
     states: &[RuleState],

@@ -108,12 +108,12 @@ fn held_values(
     let stored = stored
         .filter(|held| version_at(twin, &held.path) == held.version)
         .map(|held| (&held.path, held.otherwise.as_ref().map(|(value,)| value)));
-    let of_earlier_release =
+    let without_state =
         active_properties(definitions, |name| store_rules_without_state(store_rules, states).any(|own| own == name))
             .filter(|(_, property)| value_at(&property.path) == property.value)
             .map(|(_, property)| (&property.path, property.otherwise.as_ref()));
     let mut held: Vec<HeldValue> = Vec::new();
-    for (path, otherwise) in stored.chain(of_earlier_release) {
+    for (path, otherwise) in stored.chain(without_state) {
         if held.iter().all(|other| other.path != *path) {
             let value = value_at(path);
             held.push(HeldValue { path: path.clone(), released: otherwise.unwrap_or(&value).clone(), value });

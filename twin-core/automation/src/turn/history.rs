@@ -31,7 +31,7 @@ use crate::time::SiteTime;
 /// Marks a report as history (a late reading) if it would end an alarm without being evidence that the cause is gone.
 /// Returns the agenda's `recoveries` after the report, if they differ from `stored`.
 ///
-/// A report measured well before the alarm is marked here, since a new box, or a box of an earlier release, does not
+/// A report measured well before the alarm is marked here, since a new box does not
 /// know the time of the newest reading. A redated report (one whose unusable timestamp was replaced by its arrival
 /// time) may be a resend, so it ends an alarm only after redated reports have met the ending condition for
 /// `DOUBTFUL_RECOVERY_MS`.
@@ -140,8 +140,7 @@ impl LateReadings<'_> {
     pub(super) fn find_past_spells(&mut self, turn: &mut Turn<'_, '_>, ops: &PackedReport, past: &Twin) {
         let measured_at = turn.hooked.now().minus_ms(ops.provenance().age_ms);
         let is_read = |rule: &&Rule| rule.severity.is_some() && rule.reads_any(ops);
-        let has_coverage = turn.definitions.has_coverage;
-        for rule in turn.selected_rules().filter(|_| has_coverage).filter(is_read) {
+        for rule in turn.selected_rules().filter(is_read) {
             self.step_history(turn, rule, past, measured_at);
         }
     }

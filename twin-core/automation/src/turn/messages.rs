@@ -263,9 +263,6 @@ fn expire_values(
     watch: &mut DeviceWatch,
     cache: &Object,
 ) {
-    if !turn.definitions.has_coverage {
-        return;
-    }
     let listened_ms = listened_ms(turn, map);
     let slack_ms = precision_ms(&map.expect.of_device().unwrap_or_default());
     for path in turn.definitions.monitored_paths(TwinFields::Live(turn.hooked.twin())) {

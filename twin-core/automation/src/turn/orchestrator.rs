@@ -184,11 +184,8 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
                 readings.hold_polled_values(turn, rules);
                 TwinResponse::Done
             }
-            TwinRequest::PutReminder(new) if reminders.needs_many(turn, &new, None) => {
-                return Ok(TwinResponse::NeedsManyReminders);
-            }
             TwinRequest::PutReminder(new) => {
-                reminders.check_room(turn, "", &new, None)?;
+                reminders.check_room("", &new, None)?;
                 reminders.put(turn, new, false)
             }
             TwinRequest::DeleteReminder(name) => reminders.delete(turn, &name),

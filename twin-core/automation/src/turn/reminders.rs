@@ -9,7 +9,7 @@ use super::mail::{is_mailbox_full, post_cause, runs_on};
 use super::tracked::Tracked;
 use super::turn::Turn;
 use crate::agenda::Reminder;
-use crate::behaviour::{BehaviourCause, BehaviourOutput, CauseKind};
+use crate::behaviour::{BehaviourCause, CauseKind};
 use crate::body::beyond;
 use crate::definitions::{Behaviour, ItemKind};
 use crate::item::ItemContent;
@@ -37,31 +37,13 @@ impl Reminders<'_> {
         self.pending.iter().map(|reminder| view_of(turn, reminder)).collect()
     }
 
-    /// Returns true if the twin has room for this reminder only with the feature `many-reminders`, and the cell does
-    /// not yet know whether the cluster has that feature.
-    pub(super) fn needs_many(&self, turn: &Turn<'_, '_>, new: &NewReminder, cancel: Option<&DefinitionName>) -> bool {
-        self.other_reminders(new, cancel).count() >= TURN_REMINDERS_MAX
-            && turn.environment.has_many_reminders().is_none()
-    }
-
-    pub(super) fn output_needs_many(&self, turn: &Turn<'_, '_>, outcome: &Result<BehaviourOutput, String>) -> bool {
-        let Ok(BehaviourOutput { remind: Some(new), cancel, .. }) = outcome else { return false };
-        self.needs_many(turn, new, cancel.as_ref())
-    }
-
     pub(super) fn check_room(
         &self,
-        turn: &Turn<'_, '_>,
         pointer: &str,
         new: &NewReminder,
         cancel: Option<&DefinitionName>,
     ) -> Result<(), Refusal> {
         let others = || self.other_reminders(new, cancel);
-        if others().count() >= TURN_REMINDERS_MAX && turn.environment.has_many_reminders() != Some(true) {
-            let message =
-                format!("a twin can have at most {TURN_REMINDERS_MAX} reminders until all nodes are upgraded");
-            return Err(beyond(pointer, TURN_REMINDERS_MAX, message));
-        }
         if others().count() >= REMINDERS_MAX {
             return Err(beyond(pointer, REMINDERS_MAX, format!("a twin can have at most {REMINDERS_MAX} reminders")));
         }

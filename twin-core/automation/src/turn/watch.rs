@@ -61,7 +61,7 @@ impl Watch<'_> {
         let map = turn.message_map().filter(|_| is_direct || !is_attached);
         let within = match map {
             Some(map) => map.expect.of_device().unwrap_or_default(),
-            None if has_left && turn.definitions.has_coverage => Within::default(),
+            None if has_left => Within::default(),
             None => return self.end_watch(turn, declared),
         };
 

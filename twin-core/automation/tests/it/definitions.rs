@@ -103,10 +103,10 @@ fn comparisons_of_versions_are_found_in_a_definition() {
     let stored = |when: &str| {
         let mut set = DefinitionSet::first();
         set.put(Rule, name("r"), json(&format!(r#"{{"when": "{when}", "alarm": {{}}}}"#)), None).unwrap();
-        (set.all[0].compares_versions(), set.all[0].text_order_warnings().len())
+        set.all[0].text_order_warnings().len()
     };
-    assert_eq!(stored("properties.reported.firmware < '1.9.0'"), (false, 1));
-    assert_eq!(stored("VERSION(properties.reported.firmware) < '1.9.0'"), (true, 0));
+    assert_eq!(stored("properties.reported.firmware < '1.9.0'"), 1);
+    assert_eq!(stored("VERSION(properties.reported.firmware) < '1.9.0'"), 0);
 }
 
 #[test]
@@ -122,19 +122,18 @@ fn boxes_get_a_filters_schema_of_desired_and_no_other_part() {
 }
 
 #[test]
-fn a_short_duration_is_stored_as_earlier_releases_read_it() {
+fn a_short_duration_is_stored_in_iso_8601() {
     let mut set = DefinitionSet::first();
     set.put(Rule, name("x"), json(r#"{"silentFor": "90m", "desired": {"for": "5m"}}"#), None).unwrap();
     assert_eq!(set.all[0].body, json(r#"{"silentFor": "PT1H30M", "desired": {"for": "5m"}}"#));
 }
 
 #[test]
-fn boxes_get_a_store_rule_without_its_words_which_earlier_agents_would_refuse() {
+fn boxes_get_a_store_rule_without_its_words() {
     let mut set = DefinitionSet::first();
     let rule = r#""run": "store", "when": "properties.reported.t > 8", "alarm": {"severity": "major""#;
     let body = json(&format!(r#"{{{rule}, "title": "Warm"}}, "translations": {{"es": {{"title": "Calor"}}}}}}"#));
     set.put(Rule, name("warm"), body, None).unwrap();
-    assert!(set.all[0].has_wording());
     let definitions = Definitions::compile(&set).unwrap();
     assert_eq!(definitions.store_definitions().next().unwrap().body, json(&format!("{{{rule}}}}}")));
 }

@@ -109,7 +109,6 @@ fn a_number_expires_while_the_device_reports_only_other_properties_itself() {
 #[test]
 fn a_value_that_no_message_has_carried_does_not_expire() {
     let mut fridge = Fridge::with_rule(r#"{"when": "properties.reported.t > properties.reported.limit", "alarm": {}}"#);
-    fridge.enable_coverage();
     fridge.report_aged(r#"{"limit": 8}"#, 0);
     fridge.turn(TwinCommand::Detach { sender: sender() }).unwrap();
     fridge.define(DefinitionKind::Template, "probe", r#"{"messages": {"reported": {"*": ""}, "expect": "1h"}}"#);
@@ -137,14 +136,12 @@ fn a_value_that_an_edit_takes_out_of_the_map_expires() {
 }
 
 #[test]
-fn a_lost_direct_device_is_offline_and_has_an_alarm_only_with_coverage() {
+fn a_lost_direct_device_is_offline_and_gets_an_alarm() {
     let mut fridge = Fridge::with_rule(WARM);
     let first = connect(&mut fridge, 1);
     assert_eq!(state(&fridge), "online");
     disconnect(&mut fridge, first, true);
-    fridge.wait(HOUR);
     assert_eq!((state(&fridge), fridge.open_alarms().len()), ("offline", 0));
-    fridge.enable_coverage();
     fridge.wait(300);
     assert_eq!(fridge.open_alarms(), ["device-offline"]);
     connect(&mut fridge, 2);
@@ -154,7 +151,6 @@ fn a_lost_direct_device_is_offline_and_has_an_alarm_only_with_coverage() {
 #[test]
 fn a_direct_device_that_has_left_on_purpose_may_stay_disconnected_for_a_day() {
     let mut fridge = Fridge::with_rule(WARM);
-    fridge.enable_coverage();
     for number in 1..=2 {
         let sender = connect(&mut fridge, number);
         disconnect(&mut fridge, sender, false);

@@ -162,11 +162,9 @@ impl Fridge {
         fridge
     }
 
-    /// A twin whose template describes the temperature with these JSON members, in a cluster with `Coverage::Limits`
-    /// enabled.
+    /// A twin whose template describes the temperature with these JSON members.
     pub(crate) fn with_limit(members: &str) -> Self {
         let mut fridge = Self::new();
-        fridge.set.enable_coverage(twin_automation::Coverage::Limits);
         fridge.describe(members);
         fridge
     }
@@ -375,12 +373,6 @@ impl Fridge {
 
     pub(crate) fn set_zone(&mut self, change_s: i64, hours_before: i32, hours_after: i32) {
         self.cell.zone = Some((change_s, hours_before * 3600, hours_after * 3600));
-    }
-
-    pub(crate) fn enable_coverage(&mut self) {
-        let swept = self.set.revision;
-        self.set.enable_coverage(twin_automation::Coverage::Explicit);
-        self.sweep(swept);
     }
 
     /// The reported value at a JSON pointer, as text; `null` if there is none.

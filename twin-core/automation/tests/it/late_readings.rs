@@ -22,7 +22,6 @@ fn send(fridge: &mut Fridge, origin: ReportOrigin, temperature: i64, age_s: u64)
 
 fn covered(rule: &str) -> Fridge {
     let mut fridge = Fridge::with_rule(rule);
-    fridge.enable_coverage();
     fridge.wait(10 * HOUR);
     fridge
 }

@@ -18,7 +18,6 @@ pub(crate) const HOUR: u64 = 3600;
 /// A fridge without a gateway, whose message map reads the fields `t`, `b` and `at`, and has the extra JSON `members`.
 pub(crate) fn probe(members: &str) -> Fridge {
     let mut fridge = Fridge::with_rule(WARM);
-    fridge.enable_coverage();
     fridge.turn(TwinCommand::Detach { sender: sender() }).unwrap();
     let map =
         format!(r#"{{"messages": {{"reported": {{"temperature": "/t", "battery": "/b"}}, "time": "/at"{members}}}}}"#);

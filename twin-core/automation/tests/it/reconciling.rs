@@ -262,7 +262,7 @@ fn no_rule_ends_on_a_value_from_before_a_restart() {
     assert!(!is_fan_on(&mut store));
 }
 
-/// Rewrites the agenda as an earlier release stores it, without the state of store rules.
+/// Rewrites the agenda without the state of store rules.
 fn rewrite_agenda(store: &mut StoreBox) {
     let mut agenda: Value = rmp_serde::from_slice(&store.cell.agenda).unwrap();
     let Value::Array(fields) = &mut agenda else { panic!("an agenda is a record") };
@@ -275,7 +275,7 @@ fn rewrite_agenda(store: &mut StoreBox) {
 }
 
 #[test]
-fn a_revert_gives_a_property_back_to_a_rule_whose_state_an_earlier_release_has_dropped() {
+fn a_revert_gives_a_property_back_to_a_rule_whose_state_is_not_stored() {
     let mut store = cooling();
     let revert = change(&mut store.cell, "{}", r#"{"fan": "eco"}"#);
     rewrite_agenda(&mut store);
@@ -284,7 +284,7 @@ fn a_revert_gives_a_property_back_to_a_rule_whose_state_an_earlier_release_has_d
 }
 
 #[test]
-fn an_agenda_that_an_earlier_release_has_rewritten_keeps_the_active_rule() {
+fn an_agenda_without_rule_states_keeps_the_active_rule() {
     let mut store = cooling();
     rewrite_agenda(&mut store);
     store.cell.report(9);

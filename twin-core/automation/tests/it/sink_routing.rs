@@ -88,7 +88,7 @@ fn a_sites_own_alarms_go_to_every_sink_that_its_id_does_not_rule_out() {
 }
 
 #[test]
-fn alarms_items_and_targets_of_an_earlier_release_are_read() {
+fn alarms_items_and_targets_without_their_optional_fields_are_read() {
     /// Removes the last field, which is empty, from an encoded record.
     fn without_last<T: serde::Serialize + serde::de::DeserializeOwned>(record: &T) -> T {
         let mut bytes = rmp_serde::to_vec(record).unwrap();

@@ -55,7 +55,7 @@ fn a_restore_wakes_twins_whose_rules_look_unchanged() {
 }
 
 #[test]
-fn definitions_of_earlier_releases_open() {
+fn definitions_without_their_optional_fields_open() {
     let stored = rmp_serde::to_vec(&(1, 1, [0_u8; 0])).unwrap();
     assert_eq!(rmp_serde::from_slice::<DefinitionSet>(&stored).unwrap(), DefinitionSet::first());
 }

@@ -5,7 +5,7 @@
 //! gateway's version is already in the twin's new lineage, it must come from an earlier restore of the same backup, and
 //! the twin's version then jumps above the gateway's.
 //!
-//! Holds are implemented in the cell, so they also work with gateways of earlier releases. The cell does not adopt the
+//! Holds are implemented in the cell. The cell does not adopt the
 //! gateway's copy, since that would let a store dictate `desired`.
 //!
 //! **Invariant:** ending a hold creates a new version, and every gateway with a lower version gets a snapshot.

@@ -20,8 +20,7 @@ crate::record! {
     /// The history of one incarnation of a twin.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct History {
-        /// The incarnation that the entries belong to. Needed because a release that predates histories leaves this row
-        /// behind when it deletes a twin.
+        /// The incarnation that the entries belong to. A stored row may belong to a deleted twin, and is then hidden.
         incarnation: Incarnation,
         /// The entries, oldest first. Each is encoded separately, so that appending does not have to decode existing
         /// entries.

@@ -1,6 +1,6 @@
 //! Comparisons of versions.
 
-use twin_query::{ParsedQuery, compares_versions, text_order_warning};
+use twin_query::{ParsedQuery, text_order_warning};
 
 use crate::fleet::{fleet, matching_ids};
 
@@ -79,18 +79,17 @@ fn an_operand_that_cannot_be_a_version_is_refused() {
 
 #[test]
 fn ordering_versions_as_text_gets_a_warning() {
-    for (condition, warns, compares) in [
-        ("tags.v < '1.9.0'", true, false),
-        ("tags.a = 1 AND NOT (tags.b OR 'v2.1' <= tags.v)", true, false),
-        ("properties.reported.fw > '9'", true, false),
-        ("properties.reported.appVersion < properties.desired.app", true, false),
-        ("tags.a = 1 OR NOT VERSION(tags.v) < '1.9.0'", false, true),
-        ("tags.v = '1.9.0' OR tags.v != '1.9.0'", false, false),
-        ("properties.reported.firmware < 7 AND version < 3", false, false),
-        ("tags.installed < '2026-12-24' AND tags.a < tags.b", false, false),
-        ("tags.note = 'VERSION(tags.v)'", false, false),
+    for (condition, warns) in [
+        ("tags.v < '1.9.0'", true),
+        ("tags.a = 1 AND NOT (tags.b OR 'v2.1' <= tags.v)", true),
+        ("properties.reported.fw > '9'", true),
+        ("properties.reported.appVersion < properties.desired.app", true),
+        ("tags.a = 1 OR NOT VERSION(tags.v) < '1.9.0'", false),
+        ("tags.v = '1.9.0' OR tags.v != '1.9.0'", false),
+        ("properties.reported.firmware < 7 AND version < 3", false),
+        ("tags.installed < '2026-12-24' AND tags.a < tags.b", false),
+        ("tags.note = 'VERSION(tags.v)'", false),
     ] {
-        let found = (text_order_warning("where", condition).is_some(), compares_versions(condition));
-        assert_eq!(found, (warns, compares), "{condition}");
+        assert_eq!(text_order_warning("where", condition).is_some(), warns, "{condition}");
     }
 }

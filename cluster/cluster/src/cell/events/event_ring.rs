@@ -26,7 +26,7 @@ pub struct EventId {
     pub start: u64,
     /// The event's sequence number in the ring. A number is skipped where events went unrecorded.
     pub number: u64,
-    /// The position of the newest stored event at or before this event. `None` if an earlier release issued the id.
+    /// The position of the newest stored event at or before this event. `None` if the id has only two parts.
     pub kept: Option<StoredEventCursor>,
 }
 
@@ -319,7 +319,7 @@ mod tests {
         for id in [of(0), of(u64::MAX)].concat() {
             assert_eq!(id.to_string().parse(), Ok(id));
         }
-        assert_eq!(of(26)[0].to_string(), "000000000000001a-26", "as earlier releases gave them");
+        assert_eq!(of(26)[0].to_string(), "000000000000001a-26");
         for text in [
             "",
             "7",

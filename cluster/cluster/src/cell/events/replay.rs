@@ -1,9 +1,5 @@
 //! Stores device events and alarms in rows, and replays them to observers that cannot resume from the
 //! [ring](super::event_ring), for example after a restart or a change of leader.
-//!
-//! In a cluster with mixed releases, a leader whose release predates site incarnations omits the incarnation from the
-//! site rows and events that it writes. A site's event stream may then replay the events of a deleted site with the
-//! same id, or skip the events that this leader stored and report `"eventsFollow": false`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,8 +36,8 @@ record! {
         incarnation: Incarnation,
         at: WallTime,
         /// The event's name, and its payload as JSON text. Text is used because the payload's size limit applies to the
-        /// text, and the row must fit into a log entry. Earlier releases parse the text into a `Value`, and stop the
-        /// replay if that fails. So text that is not a valid `Value` is stored quoted, as a JSON string.
+        /// text, and the row must fit into a log entry. Text that is not a valid `Value` is stored quoted, as a JSON
+        /// string.
         event: Option<(String, String)>,
         alarm: Option<Box<RecordedAlarm>>,
         /// Whether the payload is a JSON string that contains the real payload's text.
@@ -333,7 +329,7 @@ mod tests {
         let alarm = Box::new(RecordedAlarm { number: AlarmNo::new(4), gateway, taken_at: WallTime::new(5), alarm });
         let event = |payload| TwinEventKind::Event { name: "button".into(), payload: Payload::Text(payload) };
         let text = |text: &str| JsonText::parse(text.as_bytes(), "test").unwrap();
-        // The last two texts are not valid as a `Value`, so they are stored quoted for earlier releases.
+        // The last two texts are not valid as a `Value`, so they are stored quoted.
         let texts = [r#"{"b":1.10,"a":"x"}"#, r#"{"a":"\n","a":2}"#, "12345678901234567890"];
         let events = texts.map(|of| event(text(of)));
         for kind in events.into_iter().chain([event((&payload).into()), TwinEventKind::Alarm { alarm }]) {

@@ -2,9 +2,6 @@
 //!
 //! Replaced outboxes and removed gateways are remembered, because a gateway with an old disk would otherwise present
 //! old message numbers as new.
-//!
-//! In a mixed-release cluster, a node that predates display titles drops a gateway's or site's title whenever it
-//! rewrites the row, for example when the gateway restarts.
 
 use twin_core::numbers::{Boot, OutboxId, WallTime};
 use twin_core::record;

@@ -17,15 +17,14 @@ use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::limits::GROUP_CREDENTIALS_MAX;
 use twin_core::record;
 use twin_core::refusal::{Refusal, RuleViolation};
+use twin_storage::RowChange;
 use twin_storage::families::{RowType, enrolment};
-use twin_storage::{ClusterFeature, RowChange};
 
 use super::{GroupCounts, GroupMembership};
 use crate::FIRST_CELL;
 use crate::blocking::run_blocking;
 use crate::feature::{Feature, FeatureContext, async_trait};
 use crate::limits::{GROUP_COUNT_TIMEOUT, GROUP_KEYS_MAX};
-use crate::registry::FeatureError;
 use crate::rows::{RowError, decode, encode, unreadable};
 
 const ROW: &str = "group credential";
@@ -89,8 +88,6 @@ pub struct GroupCredentials {
 
 #[async_trait]
 impl Feature for GroupCredentials {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::GROUP_CREDENTIALS;
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[ClusterFeature::GROUP_MEMBERS];
     const REQUEST_NAME: &'static str = "GroupCredentials";
 
     type State = tokio::sync::Mutex<()>;
@@ -104,11 +101,9 @@ impl Feature for GroupCredentials {
     async fn answer(self, request: GroupRequest) -> Result<GroupPage, Refusal> {
         match request {
             GroupRequest::Follow { device, thumbprints } => {
-                if self.may_store_members().await? {
-                    let key = |thumbprint: &Vec<u8>| enrolment::group_thumbprint(&device, thumbprint);
-                    let rows = thumbprints.iter().map(|one| RowChange::put(enrolment::FAMILY, key(one), Bytes::new()));
-                    self.context.lead()?.commit_rows(rows.collect()).await?;
-                }
+                let key = |thumbprint: &Vec<u8>| enrolment::group_thumbprint(&device, thumbprint);
+                let rows = thumbprints.iter().map(|one| RowChange::put(enrolment::FAMILY, key(one), Bytes::new()));
+                self.context.lead()?.commit_rows(rows.collect()).await?;
                 Ok(GroupPage::default())
             }
             GroupRequest::Count { name, page: GroupPage { mut counts, after } } => {
@@ -125,7 +120,7 @@ impl Feature for GroupCredentials {
     }
 
     fn remove_secrets(row_type: &RowType, value: Bytes) -> Result<Bytes, RowError> {
-        if *row_type == RowType::GROUP_THUMBPRINT {
+        if ![RowType::GROUP_CREDENTIAL, RowType::RETIRED_GROUP_KEY].contains(row_type) {
             return Ok(value);
         }
         Ok(encode(&GroupCredentialRow { key: None, ..decode(ROW, &value)? }))
@@ -166,17 +161,13 @@ impl GroupCredentials {
         // lists.
         let present = self.local()?;
         let retired = self.credentials(&RowType::RETIRED_GROUP_KEY)?;
-        let is_enabled = self.has_members()?;
-        Ok(GroupMembership { registry: self.context.first_cell(), present, retired, is_enabled })
+        Ok(GroupMembership { registry: self.context.first_cell(), present, retired })
     }
 
     /// Records that a device's certificate, identified by `thumbprints`, follows group credentials from now on: it is
     /// valid only while a group credential admits the device. Works on any node.
     pub async fn follow(&self, device: TwinId, thumbprints: Vec<Vec<u8>>) -> Result<(), Refusal> {
-        if self.has_members()? {
-            self.context.exchange::<Self>(FIRST_CELL, GroupRequest::Follow { device, thumbprints }).await?;
-        }
-        Ok(())
+        self.context.exchange::<Self>(FIRST_CELL, GroupRequest::Follow { device, thumbprints }).await.map(drop)
     }
 
     /// Counts the twins that a group covers. Also returns whether all cells were counted in time.
@@ -199,22 +190,6 @@ impl GroupCredentials {
         (counts, is_complete)
     }
 
-    /// Whether the cluster feature `group-members` is available, so that imported credentials can be tied to group
-    /// credentials. Once the feature is in use, this stays `true` even if a node's row does not list the feature.
-    fn has_members(&self) -> Result<bool, Refusal> {
-        let feature = ClusterFeature::GROUP_MEMBERS;
-        Ok(self.context.cell.node.registry.node_table().is_in_use(feature)? || self.context.supports(feature)?)
-    }
-
-    /// Enables the cluster feature `group-members`. Returns `false` if any node does not support it.
-    async fn may_store_members(&self) -> Result<bool, Refusal> {
-        match self.context.require(ClusterFeature::GROUP_MEMBERS).await {
-            Ok(()) => Ok(true),
-            Err(FeatureError::NodesTooOld { .. }) => Ok(false),
-            Err(FeatureError::Refusal(refusal)) => Err(refusal),
-        }
-    }
-
     /// Lists the group credentials, including all that were committed before the call.
     pub async fn list(&self) -> Result<Vec<GroupCredential>, Refusal> {
         self.context.confirm_committed().await?;
@@ -222,8 +197,7 @@ impl GroupCredentials {
     }
 
     /// Creates or replaces a credential. Returns whether it is new.
-    pub async fn put(&self, credential: GroupCredential) -> Result<bool, FeatureError> {
-        self.context.require(ClusterFeature::GROUP_CREDENTIALS).await?;
+    pub async fn put(&self, credential: GroupCredential) -> Result<bool, Refusal> {
         let GroupCredential { name, proof, ids, sites } = credential;
         let (key, authority) = match proof {
             GroupProof::Key(key) => (Some(key.into()), None),
@@ -269,9 +243,7 @@ impl GroupCredentials {
 
             let emptied = emptied.iter().filter(|row| row.name != name);
             let mut changes: Vec<_> = emptied.map(|row| RowChange::delete(enrolment::FAMILY, key(&row.name))).collect();
-            if let Some(retired) = retired.map(encode)
-                && this.may_store_members().await?
-            {
+            if let Some(retired) = retired.map(encode) {
                 let key = enrolment::retired_group_key(digest(&SHA256, &retired).as_ref());
                 changes.push(RowChange::put(enrolment::FAMILY, key, retired));
             }
@@ -332,9 +304,9 @@ mod tests {
         assert!(!GroupCredentialRow { key: None, ..before }.is_retired_by(None));
     }
 
-    /// The named fields must stay in the same order as the fields of the tuple variants sent by earlier releases.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             GroupRequest::Follow { device: "a".parse().unwrap(), thumbprints: Vec::new() },
             GroupRequest::Count { name: "group".parse().unwrap(), page: GroupPage::default() },

@@ -30,8 +30,6 @@ pub struct GroupMembership {
     pub(super) present: Vec<GroupCredential>,
     /// The group keys that were deleted or replaced, each with the ids and sites that it covered.
     pub(super) retired: Vec<GroupCredential>,
-    /// Whether all nodes support group membership. Until they do, no imported credential follows a group.
-    pub is_enabled: bool,
 }
 
 /// Counts of the twins that a group credential covers, by kind of credential.
@@ -55,7 +53,7 @@ impl GroupMembership {
         proof: &AuthenticationMethod,
     ) -> Result<Vec<Vec<u8>>, Refusal> {
         let mut following = Vec::new();
-        for credential in imported(proof).iter().filter(|_| self.is_enabled) {
+        for credential in imported(proof) {
             let follows = if proof.is_certificate() {
                 let key = enrolment::group_thumbprint(device, credential);
                 self.registry.reader().get(enrolment::FAMILY, &key).map_err(unreadable)?.is_some()

@@ -4,13 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use twin_core::command::{DeviceNote, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{OwnerOrder, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::twin::{ConfirmedAttach, RepeatedAttach};
-use twin_storage::ClusterFeature;
 use twin_transports::credit::NodeLoad;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::fleet::{Enrol, EnrolAnswer};
@@ -156,15 +155,6 @@ impl GatewayBackend {
         }
     }
 
-    /// Enables `feature` in the cluster if necessary, and then submits the command. Refuses the command if the feature
-    /// cannot be enabled.
-    async fn submit_with(self, feature: ClusterFeature, twin: TwinId, submitted: SubmittedCommand) {
-        match self.cell.registry().require_feature(feature).await {
-            Ok(()) => self.submit_as(&twin, submitted, false),
-            Err(error) => submitted.reply.send(Err(Refusal::Invalid { message: error.to_string() })),
-        }
-    }
-
     fn submit_as(&self, twin: &TwinId, submitted: SubmittedCommand, is_admitted: bool) {
         let SubmittedCommand { mut command, bytes, mut reply, urgent } = submitted;
         if let Err(refusal) = self.cell.check_box_twin(twin, &command) {
@@ -239,8 +229,7 @@ impl GatewayBackend {
             return Ok(None);
         }
         let node = self.cell.node();
-        // Tell the cell's leader about the redirect before the gateway reconnects. A leader on an earlier release
-        // refuses this notification, which is harmless.
+        // Tell the cell's leader about the redirect before the gateway reconnects.
         let (owner, _noted) = tokio::join!(
             node.ask_leader(cell, member_request::Owner(site.clone())),
             node.ask_leader(
@@ -417,16 +406,7 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
-        let needs_feature = matches!(command, TwinCommand::Note(DeviceNote::OwnShadowVersions));
-        let submitted = SubmittedCommand { command, bytes, reply, urgent: false };
-        if needs_feature {
-            return drop(tokio::spawn(self.clone().submit_with(
-                ClusterFeature::SHADOW_VERSIONS,
-                twin.clone(),
-                submitted,
-            )));
-        }
-        self.submit_as(twin, submitted, false);
+        self.submit_as(twin, SubmittedCommand { command, bytes, reply, urgent: false }, false);
     }
 
     fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {

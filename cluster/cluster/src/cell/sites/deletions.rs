@@ -59,23 +59,16 @@ fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalT
 /// A handle to a background deletion, which continues even if no caller waits for it.
 #[derive(Clone, Debug)]
 pub struct DeletionHandle {
-    /// `None` if the deletion completed immediately.
-    is_done: Option<watch::Receiver<bool>>,
+    is_done: watch::Receiver<bool>,
 }
 
 impl DeletionHandle {
-    /// Creates a handle to a deletion that is already complete.
-    pub(crate) fn of_nothing() -> Self {
-        Self { is_done: None }
-    }
-
     /// Waits until the deletion is complete.
     ///
     /// # Errors
     /// This node no longer leads, or is stopping. The next leader resumes the deletion.
-    pub async fn done(self) -> Result<(), Refusal> {
-        let Some(mut is_done) = self.is_done else { return Ok(()) };
-        is_done.wait_for(|done| *done).await.map(drop).map_err(|_| owner_changed())
+    pub async fn done(mut self) -> Result<(), Refusal> {
+        self.is_done.wait_for(|done| *done).await.map(drop).map_err(|_| owner_changed())
     }
 }
 
@@ -86,7 +79,7 @@ impl Sites {
         // Reuse a running task from the current leader epoch. A task from an earlier epoch is replaced, since it will
         // exit by itself.
         if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
-            return DeletionHandle { is_done: Some(task.is_done.clone()) };
+            return DeletionHandle { is_done: task.is_done.clone() };
         }
 
         let (done, is_done) = watch::channel(false);
@@ -110,7 +103,7 @@ impl Sites {
             forget(&mut this.cell.removals.under_way.lock(), &marked, lead.epoch);
         });
 
-        DeletionHandle { is_done: Some(is_done) }
+        DeletionHandle { is_done: is_done }
     }
 
     /// Deletes the target, retrying until its mark is gone, and then removes the task from the table.

@@ -8,9 +8,6 @@
 //! **Invariant:** a new gateway with the same name is a different gateway, and its devices keep their twins. The new
 //! gateway can neither be created nor open a session while a page is being deleted, and the deletion stops once the new
 //! gateway exists.
-//!
-//! Earlier releases cannot delete a gateway's twins. If a node of such a release becomes the leader, the deletion stops
-//! and must be requested again.
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;

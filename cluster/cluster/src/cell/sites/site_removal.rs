@@ -1,7 +1,7 @@
 //! Deletes a site and everything in it.
 //!
-//! Without `cascade`, an empty site is deleted at once, while its [gate](crate::registry::directory::SiteGates) is
-//! closed. With `cascade`, a site is deleted in steps:
+//! Without `cascade`, the site must be empty, which is checked while its [gate](crate::registry::directory::SiteGates)
+//! is closed. Features write rows even for an empty site, so every site is deleted in steps:
 //!
 //! 1. The site's row is marked as being deleted. The mark is irreversible, and prevents anything from being added to
 //!    the site.
@@ -9,8 +9,7 @@
 //! 3. Each twin is deleted by its grain as usual, which raises the version floor of the twin's home slot.
 //! 4. All other rows that the site owns are deleted, and finally the site's own row.
 //!
-//! A site of a further cell is always deleted in steps, since it must be [released](super::site_release) first. Once a
-//! feature that writes rows for sites is in use, every site is deleted in steps.
+//! A site of a further cell is [released](super::site_release) in the last step.
 //!
 //! [`super::deletions`] runs the steps.
 
@@ -25,8 +24,8 @@ use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::families::{Family, RowOwner, RowType, site_twin};
-use twin_storage::{ClusterFeature, RowChange};
 use twin_transports::server::SubmittedMessage;
 
 use super::deletions::{DeletionHandle, RemovalTarget};
@@ -58,8 +57,7 @@ impl Sites {
         let lead = directory.lead()?;
         lead.confirmed().await?;
 
-        let is_further = self.cell.id != FIRST_CELL;
-        if is_further
+        if self.cell.id != FIRST_CELL
             && directory.site(site)?.is_none()
             && self.cell.registry().cell_of_site(site)? == Some(self.cell.id)
         {
@@ -74,31 +72,15 @@ impl Sites {
             let begun = async {
                 // A concurrent request may have marked the site for deletion while this request waited for the gate.
                 if known()?.deleting {
-                    return Ok(true);
+                    return Ok(());
                 }
-                if cascade {
-                    return directory.mark_deleting(&lead, site).await.map(|()| true);
+                if !cascade {
+                    lead.confirmed().await?;
+                    if let Some(hanging) = self.describe_contents(site).await? {
+                        return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
+                    }
                 }
-
-                lead.confirmed().await?;
-                if let Some(hanging) = self.describe_contents(site).await? {
-                    return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
-                }
-                if is_further || self.features_write_site_rows() {
-                    return directory.mark_deleting(&lead, site).await.map(|()| true);
-                }
-
-                // Refuse a moving site before any of its data is erased.
-                directory.sealed.check(site)?;
-                directory.check_not_moving(site)?;
-
-                // The site has no gateways left, so these are the rows of removed gateways.
-                for (name, _) in self.cell.gateways.rows_of_site(site)? {
-                    self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;
-                }
-                self.erase_site_rows(&lead, site).await?;
-                self.forget_in_memory(site);
-                directory.erase_site(&lead, site).await.map(|()| false)
+                directory.mark_deleting(&lead, site).await
             };
 
             let begun = begun.await;
@@ -107,21 +89,10 @@ impl Sites {
                 // known.
                 self.settle_mark(Some(closed));
             }
-            if !begun? {
-                return Ok(DeletionHandle::of_nothing());
-            }
+            begun?;
         }
 
         Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
-    }
-
-    /// Whether any cluster feature in use may write rows for a site, even for a site without twins. If so, a site must
-    /// be marked as being deleted, because closing its gate does not stop those writes.
-    fn features_write_site_rows(&self) -> bool {
-        let is_in_use = |row_type: &RowType| {
-            row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)
-        };
-        self.cell.store.hooks().iter().any(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
     }
 
     /// Deletes a marked site's remaining contents, and then the site.

@@ -11,9 +11,6 @@
 //!
 //! Since the events are rows, observers need no queue or registration: an observer's position is the id of the last
 //! event that it received.
-//!
-//! In a mixed-release cluster, a leader on an earlier release stores no events, and the `eventsFollow` field of a later
-//! replay does not reveal that gap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -238,9 +238,7 @@ impl CellLeadership {
     /// Adds deletions to `rows` for all remaining rows that a deleted twin owns, skipping rows that its grain has
     /// already deleted.
     fn delete_other_rows(&self, twin: &TwinId, rows: &mut Vec<RowChange>) {
-        let may_write = |row_type| self.cell.directory.get().is_none_or(|directory| directory.may_write(row_type));
-        for row_type in RowType::ALL.iter().filter(|row_type| row_type.owner == RowOwner::Twin && may_write(*row_type))
-        {
+        for row_type in RowType::ALL.iter().filter(|row_type| row_type.owner == RowOwner::Twin) {
             let deletion = RowChange::delete(row_type.family, row_type.twin_key(twin));
             if !rows.contains(&deletion) {
                 rows.push(deletion);

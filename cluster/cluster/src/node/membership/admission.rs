@@ -12,6 +12,7 @@ use super::changes::NodeChangeError;
 use super::invitations::hash;
 use super::joining::{JoinRequest, RenewedIdentity};
 use crate::limits::NODES_MAX;
+use crate::node::bridge::is_recent;
 use crate::registry::directory::{CellDirectory, NodeRow, NodeTable};
 use crate::rows::encode;
 
@@ -65,9 +66,10 @@ impl NodeTable<'_> {
         let nodes = self.nodes()?;
         let JoinRequest { secret, name, replica, peer, http, quic, state_format, renewed, features, .. } = request;
 
-        if let Some(feature) = self.feature_missing_from(&features)? {
+        if state_format < self.version()? || !is_recent(&features) {
             return refuse(format!(
-                "the cluster uses the feature {feature}, which the node does not support: install the cluster's release"
+                "the node's release is too old for this cluster, which has version {}: install the cluster's release",
+                self.version()?
             ));
         }
 

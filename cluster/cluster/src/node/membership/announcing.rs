@@ -10,7 +10,7 @@ use std::time::Duration;
 use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::peers::{ClusterMember, MemberLookup as _};
-use twin_storage::FORMAT_READ;
+use twin_storage::FORMAT_VERSION;
 
 use super::joining::{JoinAnswer, JoinError, JoinRequest, ask};
 use super::participant::Membership;
@@ -48,7 +48,7 @@ impl Membership {
             // Reread this node's member record on each iteration, since the node may learn its name only from the local
             // registry.
             let me = self.own_member();
-            let is_known = self.directory.node_table().knows(&me, &self.own.features);
+            let is_known = self.directory.node_table().knows(&me);
             if is_known && self.own.peers.is_none() {
                 return;
             }
@@ -90,7 +90,7 @@ impl Membership {
     ) -> Result<AnnouncementAnswer, String> {
         let to = match self.route.role() {
             NodeRole::Active => {
-                let settled = self.directory.node_table().settle(me, &self.own.features, [0; 16], <_>::default()).await;
+                let settled = self.directory.node_table().settle(me, [0; 16], <_>::default()).await;
                 return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
             }
             NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),
@@ -121,10 +121,10 @@ impl Membership {
             http: me.http.clone(),
             quic: me.quic.clone(),
             seals: options.seals,
-            state_format: FORMAT_READ,
+            state_format: FORMAT_VERSION,
             encrypts: Some(options.encrypts),
             renewed: None,
-            features: self.own.features.clone(),
+            features: crate::announced_features(),
         };
 
         let (mut answer, key) = ask(&to, &options.tls, &request, unanswered).await?;

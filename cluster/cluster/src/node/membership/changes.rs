@@ -7,7 +7,6 @@ use twin_storage::consensus::Raft;
 use super::handover::SuccessorRequirement;
 use super::overview::{ClusterView, NodeState};
 use super::participant::Membership;
-use crate::FeatureError;
 
 /// Why a change to the cluster's nodes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,15 +23,12 @@ pub enum NodeChangeError {
     /// The registry or the Raft group refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The change needs a cluster feature that is not available.
-    #[error(transparent)]
-    Feature(#[from] FeatureError),
 }
 
 impl From<NodeChangeError> for Refusal {
     fn from(error: NodeChangeError) -> Self {
         match error {
-            NodeChangeError::Refused(refusal) | NodeChangeError::Feature(FeatureError::Refusal(refusal)) => refusal,
+            NodeChangeError::Refused(refusal) => refusal,
             other => Self::Invalid { message: other.to_string() },
         }
     }

@@ -273,7 +273,7 @@ fn successor(
     let matched = matched.filter_map(|(replica, matched)| Some((*replica, matched.as_ref()?.index)));
     let current = matched.filter(|(_, matched)| last.saturating_sub(*matched) <= CAUGHT_UP_ENTRIES);
     let (replica, _) = current.max_by_key(|(replica, matched)| {
-        // Nodes of earlier releases do not report their disk's condition, and count as healthy.
+        // A node that has not reported its disk's condition counts as healthy.
         let is_well =
             (takes_writes(replica) != Some(false), has_room(replica) != Some(false), !is_slow(conditions, *replica));
         (!drained.contains(replica), is_well, *matched)

@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use twin_consensus::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
 use twin_consensus::peers::wire::{self, ClusterIncarnation, PeerRequest, PeerStreamHeader};
 use twin_core::refusal::Refusal;
-use twin_storage::FORMAT_READ;
 use twin_storage::consensus::{Raft, ReplicaId};
 use twin_transports::connector::connect_any;
 use twin_transports::peers::{connect_peer, guest_endpoint, peer_key};
@@ -46,16 +45,16 @@ pub struct JoinRequest {
     pub quic: String,
     /// Whether the node has a state key, with which it encrypts stored secrets.
     pub seals: bool,
-    /// The newest state format that the node can read.
+    /// The newest cluster version, and state format, that the node supports.
     pub state_format: u32,
-    /// Whether the node encrypts all stored data; `None` if its release predates this field.
+    /// Whether the node encrypts all stored data. Always sent.
     #[serde(default)]
     pub encrypts: Option<bool>,
     /// Set if a member asks to rejoin as a new replica, because its disk was [rolled
     /// back](super::NodeStopReason::SetBack).
     #[serde(default)]
     pub renewed: Option<RenewedIdentity>,
-    /// The named cluster features that the node supports.
+    /// The named features that the node [announces](crate::announced_features).
     #[serde(default)]
     pub features: Vec<String>,
 }
@@ -92,8 +91,7 @@ pub enum JoinAnswer {
         /// The reason for the refusal, and how to fix the problem.
         why: String,
     },
-    /// The node is no longer a member. Sent only if the request sets [`encrypts`](JoinRequest::encrypts), because
-    /// earlier releases do not know this variant.
+    /// The node is no longer a member.
     Removed {
         /// The responding cluster's incarnation. The node ignores this response if the incarnation differs from its
         /// own.
@@ -172,7 +170,7 @@ impl JoinHandler {
 
     /// Returns the reason why a new node cannot store the cluster's data, if any: the node lacks encryption, or
     /// supports only an old state format.
-    fn incompatibility(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
+    fn incompatibility(&self, request: &JoinRequest) -> Option<String> {
         if self.seals && !request.seals {
             return Some(
                 "the cluster encrypts its secrets: start the node with a state key (--state-key-file FILE)".into(),
@@ -185,13 +183,7 @@ impl JoinHandler {
                     .into(),
             );
         }
-        let written = membership.directory.node_table().written_format().unwrap_or(FORMAT_READ);
-        (request.state_format < written).then(|| {
-            format!(
-                "the node supports state formats up to {}, but the cluster writes format {written}: install the cluster's release",
-                request.state_format
-            )
-        })
+        None
     }
 
     async fn decide(
@@ -220,17 +212,16 @@ impl JoinHandler {
 
         // Only a new node is checked for compatibility. An existing member remains a member, regardless of its options.
         if request.secret.is_some()
-            && let Some(why) = self.incompatibility(membership, &request)
+            && let Some(why) = self.incompatibility(&request)
         {
             return refused(why);
         }
 
-        let knows_removal = request.encrypts.is_some();
         let its_key = request.renewed.map_or(key, |renewed| renewed.key);
         let check_lost = |row: &NodeRow| membership.check_lost(&self.raft, &row.name, row.replica);
         match membership.directory.node_table().admit_node(key, request, membership.clock.wall(), check_lost).await {
             Ok(JoinDecision::NotMember { life, why }) => match refused(why) {
-                JoinAnswer::Refused { why } if knows_removal => JoinAnswer::Removed { life, why },
+                JoinAnswer::Refused { why } => JoinAnswer::Removed { life, why },
                 answer => answer,
             },
             Ok(admitted) => {
@@ -337,45 +328,4 @@ async fn send_request(connection: &Connection, request: &JoinRequest) -> io::Res
     let answer = wire::read(&mut recv).await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof));
     connection.close(0_u32.into(), b"thanks");
     answer
-}
-
-#[cfg(test)]
-mod tests {
-    use twin_storage::FORMAT_READ;
-
-    use super::*;
-
-    /// `JoinRequest` as defined by the first releases that supported clusters.
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Earlier {
-        secret: Option<[u8; 32]>,
-        name: String,
-        replica: ReplicaId,
-        peer: String,
-        http: String,
-        quic: String,
-        seals: bool,
-        state_format: u32,
-    }
-
-    #[test]
-    fn join_request_decodes_across_releases_in_both_directions() {
-        let text = String::from;
-        let earlier = Earlier {
-            secret: Some([7; 32]),
-            name: text("n2"),
-            replica: 9,
-            peer: text("n2:9443"),
-            http: text("http://n2:8080"),
-            quic: text("n2:8443"),
-            seals: true,
-            state_format: FORMAT_READ,
-        };
-        let read: JoinRequest = rmp_serde::from_slice(&rmp_serde::to_vec(&earlier).unwrap()).unwrap();
-        assert_eq!((read.encrypts, &*read.quic, read.seals), (None, "n2:8443", true));
-        let said = JoinRequest { encrypts: Some(true), ..read };
-        let named = rmp_serde::to_vec_named(&said).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Earlier>(&named).unwrap(), earlier);
-        assert_eq!(rmp_serde::from_slice::<JoinRequest>(&named).unwrap().encrypts, Some(true));
-    }
 }

@@ -115,6 +115,8 @@ pub struct NodeView {
     pub draining: Option<bool>,
     /// Whether the node is handing over its replicas, in order to be removed.
     pub is_leaving: bool,
+    /// The newest cluster version that the node supports, as it last announced.
+    pub version: Option<u32>,
     /// The number of log entries that the node lacks. Known only to the active node.
     pub lag_entries: Option<u64>,
     /// The replication lag in time: the node has every entry that was committed at least this long ago. `None` if
@@ -145,6 +147,8 @@ pub struct GroupView {
 /// All nodes, as the local node sees them. Only the active node's view is complete.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterView {
+    /// The cluster's version.
+    pub version: u32,
     /// The nodes, ordered by node number.
     pub nodes: Vec<NodeView>,
     /// The active node's name.
@@ -235,6 +239,7 @@ impl Membership {
                 applied,
             };
 
+            let row = rows.iter().map(|(_, row)| row).find(|row| row.replica == member.replica);
             nodes.push(NodeView {
                 name: member.name,
                 role: "core".into(),
@@ -259,7 +264,8 @@ impl Membership {
                 disk: condition.copied().map(DiskView::from),
                 voter: votes,
                 draining: (is_here || leads).then_some(draining),
-                is_leaving: rows.iter().any(|(_, row)| row.replica == member.replica && row.is_leaving),
+                is_leaving: row.is_some_and(|row| row.is_leaving),
+                version: row.map(|row| row.state_format),
                 lag_entries: leads.then_some(lag_entries),
                 lag,
                 needed: None,
@@ -274,6 +280,6 @@ impl Membership {
 
         let active = nodes.iter().find(|node| node.state == NodeState::Active).map(|node| node.name.clone());
         let losses_survived = leads.then(|| voters.losses_survived(|voter| present.contains(voter)));
-        Ok(ClusterView { nodes, active, losses_survived })
+        Ok(ClusterView { version: self.directory.node_table().version()?, nodes, active, losses_survived })
     }
 }

@@ -29,8 +29,6 @@ pub(crate) struct LocalNodeInfo {
     pub(crate) options: Option<PeersOptions>,
     /// The links to other nodes; `None` on a standalone node.
     pub(crate) peers: Option<PeerLinks>,
-    /// The named cluster features that this node supports.
-    pub(crate) features: Vec<String>,
 }
 
 impl LocalNodeInfo {

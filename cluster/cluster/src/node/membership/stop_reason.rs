@@ -2,6 +2,7 @@
 
 use tokio::sync::watch;
 use twin_consensus::peers::MemberLookup as _;
+use twin_storage::FORMAT_VERSION;
 
 use super::lineages::LineageMismatch;
 use super::participant::Membership;
@@ -37,6 +38,24 @@ pub enum NodeStopReason {
         /// The address of the other node.
         peer: String,
     },
+    /// The cluster's version is newer than this node's release.
+    #[error(
+        "the cluster has version {version}, but this release supports up to {FORMAT_VERSION}: install the cluster's \
+         release"
+    )]
+    NewerCluster {
+        /// The cluster's version.
+        version: u32,
+    },
+    /// Another node runs a release that is too old to work beside this one.
+    #[error(
+        "this release cannot work beside node {name}, which runs a release before 0.4.0: upgrade all nodes to 0.4.0 \
+         first, or stop all nodes and start each with this release"
+    )]
+    OlderPeer {
+        /// The other node's name.
+        name: String,
+    },
 }
 
 impl Membership {
@@ -45,11 +64,16 @@ impl Membership {
         self.given_up.subscribe()
     }
 
+    /// Tells the node that it must stop.
+    pub(crate) fn give_up(&self, reason: NodeStopReason) {
+        self.given_up.send_replace(Some(reason));
+    }
+
     /// Stops this node because its disk lacks acknowledged entries. A node that was started on a copy of a running
     /// node's data directory also lacks such entries. That node stops with the reason `Copied` instead, so that it does
     /// not rejoin in place of the original.
     pub(super) async fn stop_as_rolled_back(&self, set_back: NodeStopReason) {
-        self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
+        self.give_up(self.copied().await.unwrap_or(set_back));
     }
 
     /// Checks whether another process responds with this node's key at the node's previous address. The check runs once

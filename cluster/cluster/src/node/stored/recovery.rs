@@ -83,9 +83,6 @@ pub enum RecoveryError {
         /// The disk's position among the additional disks, counted from 1.
         number: usize,
     },
-    /// A row belongs to a feature that this release does not support.
-    #[error("rows of type {0} belong to a feature that this release does not support: use the release that wrote them")]
-    UnsupportedRows(&'static str),
     /// A twin's row is invalid.
     #[error("invalid backup: {0}")]
     Twin(#[from] TwinRowError),
@@ -187,12 +184,10 @@ impl LineageRecovery {
         if matches!(row_type.owner, RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key)) {
             self.sites_with_rows.insert(row_type.site_of(key)?);
         }
-        if !self.features.handles(row_type) {
-            return Err(RecoveryError::UnsupportedRows(row_type.name));
-        }
-        if let Some(feature) = self.features.owner_of(row_type) {
-            return Ok((feature.restore_row)(row_type, value, self.raise)?);
-        }
+        let value = self
+            .features
+            .iter()
+            .try_fold(value, |value, feature| (feature.restore_row)(row_type, value, self.raise))?;
 
         let kind = match family {
             Family::TwinHot => RowKind::Hot,

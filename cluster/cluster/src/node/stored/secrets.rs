@@ -21,9 +21,7 @@ pub fn without_secrets(
     value: Bytes,
 ) -> Result<Option<Bytes>, RecoveryError> {
     let row_type = RowType::of(family, key)?;
-    if let Some(feature) = features.owner_of(row_type) {
-        return Ok(Some((feature.remove_secrets)(row_type, value)?));
-    }
+    let value = features.iter().try_fold(value, |value, feature| (feature.remove_secrets)(row_type, value))?;
 
     Ok(match family {
         Family::Token => {

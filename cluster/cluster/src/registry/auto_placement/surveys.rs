@@ -51,7 +51,7 @@ pub(super) struct SiteSurveys {
     pub(super) held: Option<String>,
     /// When the registry was last asked for that move.
     pub(super) tried_at: Duration,
-    /// The number of consecutive unanswered surveys, for example because the gateway runs an earlier release. After
+    /// The number of consecutive unanswered surveys. After
     /// each timeout, the next survey goes to the site's next gateway.
     pub(super) unanswered: u32,
     /// The number of surveys sent since `row` changed.

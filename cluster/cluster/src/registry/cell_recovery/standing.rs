@@ -97,7 +97,7 @@ impl CellStanding {
 struct Candidate<'a, P> {
     name: &'a str,
     is_voter: bool,
-    /// The replica's progress; `None` if the node did not report it. Nodes of release 0.3.0 never do.
+    /// The replica's progress; `None` if the node did not report it.
     progress: Option<P>,
 }
 

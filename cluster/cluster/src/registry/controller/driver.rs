@@ -9,7 +9,6 @@ use twin_consensus::{LeaderHandle, boxed_future};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
 use super::model::{Action, Step};
@@ -19,7 +18,7 @@ use super::presence::Presence;
 use crate::cell::CellHandle;
 use crate::limits::{CONTROLLER_INTERVAL, SETTLE_AFTER_FAILURE, SETTLE_TIME};
 use crate::node::{NodeHandle, member_request};
-use crate::registry::{FeatureError, RegistryHandle};
+use crate::registry::RegistryHandle;
 
 /// The controller's state on each node.
 pub(crate) struct ControllerState {
@@ -59,8 +58,6 @@ impl ControllerState {
 pub struct BalanceStatus {
     /// Whether the controller adds cells, and moves sites to balance load.
     pub is_enabled: bool,
-    /// Whether the controller repairs and moves replicas.
-    pub moves_replicas: bool,
     /// The current step and its reason, or the reason for waiting; `None` if there is nothing to do.
     pub activity: Option<String>,
     /// The number of further cells that the nodes and their load require. Known only while balancing is on.
@@ -82,18 +79,13 @@ impl RegistryHandle {
         Ok(BalanceStatus {
             lacking: lacking.collect(),
             is_enabled: self.node.registry.cluster()?.balances,
-            moves_replicas: self.node.registry.node_table().is_in_use(ClusterFeature::REPLICA_MOVES)?,
             activity: self.node.controller.activity.lock().clone(),
             cells_needed: *self.node.controller.cells_needed.lock(),
         })
     }
 
-    /// Enables or disables balancing, which adds cells and moves sites to even out load. Enabling it also permanently
-    /// enables replica repair.
-    pub async fn set_balance(&self, is_enabled: bool) -> Result<(), FeatureError> {
-        if is_enabled {
-            self.require_feature(ClusterFeature::REPLICA_MOVES).await?;
-        }
+    /// Enables or disables balancing, which adds cells and moves sites to even out load.
+    pub async fn set_balance(&self, is_enabled: bool) -> Result<(), Refusal> {
         self.node.registry.edit_cluster(|cluster| cluster.balances = is_enabled).await?;
         *self.node.controller.activity.lock() = Some(STARTING.to_owned());
         Ok(())

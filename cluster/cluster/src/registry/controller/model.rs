@@ -106,8 +106,6 @@ pub(super) struct ClusterModel {
     /// All cells, beginning with the first cell.
     pub(super) cells: Vec<CellModel>,
     pub(super) preferred: Option<ReplicaId>,
-    /// The feature `replica-moves` is in use.
-    pub(super) moves_replicas: bool,
     pub(super) balances: bool,
     /// Whether sites are being rebalanced. Rebalancing stops at a smaller imbalance than the threshold that starts it.
     pub(super) is_levelling: bool,

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
 use super::model::{CellModel, CellReport, ClusterModel, Fitness, NodeModel};
@@ -85,7 +84,6 @@ impl Observer {
             cells,
             nodes,
             preferred: cluster.preferred,
-            moves_replicas: node.registry.node_table().is_in_use(ClusterFeature::REPLICA_MOVES)?,
             balances: cluster.balances,
             is_levelling: false,
             pause: held.or_else(|| Some(format!("waiting for site {} to finish its move", moving?))),

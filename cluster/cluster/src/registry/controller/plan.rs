@@ -67,9 +67,7 @@ fn reason_to_wait(cluster: &ClusterModel, node: &NodeModel) -> Option<String> {
         Fitness::Settling => node.settling.as_deref().unwrap_or("has a slow disk"),
         Fitness::Unfit => "is drained, catching up or unable to write",
         Fitness::Leaving => &format!("is leaving; `twinctl node delete {name}` finishes that"),
-        Fitness::Offline if has_spare && has_replicas && cluster.moves_replicas => {
-            "is offline; its cells are repaired if it stays away"
-        }
+        Fitness::Offline if has_spare && has_replicas => "is offline; its cells are repaired if it stays away",
         Fitness::Lost if has_spare && !has_replicas => {
             &format!("is offline; if it will not return, run `twinctl node delete {name}`")
         }

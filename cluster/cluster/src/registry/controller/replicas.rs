@@ -29,9 +29,6 @@ pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<
     };
 
     let blocked = |why: &str| format!("cannot replace offline node {} in cell {name}: {why}", cluster.name(lost));
-    if !cluster.moves_replicas {
-        return Err(blocked("run `twinctl cluster balance on` once"));
-    }
     if 3 * cluster.nodes.iter().filter(|node| node.fitness >= Fitness::Offline).count() > cluster.nodes.len() {
         return Err(blocked("more than a third of the nodes are offline"));
     }
@@ -96,8 +93,7 @@ fn begin_move_when_free(
     Ok(Some(begin_move(row, from, to, text)))
 }
 
-/// Replaces a removed node in a cell's row. Its replica id is never reused, so this needs neither a move nor the
-/// feature `replica-moves`.
+/// Replaces a removed node in a cell's row. Its replica id is never reused, so this needs no move.
 fn replace_removed(cluster: &ClusterModel, row: &CellRow, removed: ReplicaId) -> Result<Step, String> {
     let mut voters = without(row, removed);
     if row.leaving.is_none() {
@@ -140,9 +136,7 @@ fn end_move(cluster: &ClusterModel, cell: &CellModel, leaving: ReplicaId, target
 /// and evens out the replica counts, so the process terminates.
 pub(super) fn even_out(cluster: &ClusterModel) -> Option<Step> {
     let mut moves = Vec::new();
-    for cell in
-        cluster.further_cells().iter().filter(|cell| cluster.moves_replicas && cell.row.voters.len() == VOTERS_MAX)
-    {
+    for cell in cluster.further_cells().iter().filter(|cell| cell.row.voters.len() == VOTERS_MAX) {
         let row = &cell.row;
         let report = cell.report.as_ref()?;
         if row.voters.iter().any(|voter| !report.current.contains(voter) || cluster.fitness(*voter) != Fitness::Ready) {

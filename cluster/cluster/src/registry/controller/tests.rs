@@ -25,11 +25,7 @@ fn cluster(zones: &[&str], cells: &[[u64; 3]]) -> ClusterModel {
         settling: None,
         profile: NodeProfile::default(),
     };
-    let mut cluster = ClusterModel {
-        nodes: zones.iter().zip(1..).map(node).collect(),
-        moves_replicas: true,
-        ..ClusterModel::default()
-    };
+    let mut cluster = ClusterModel { nodes: zones.iter().zip(1..).map(node).collect(), ..ClusterModel::default() };
     for (voters, id) in [[1, 2, 3]].iter().chain(cells).zip(1..) {
         let zone = if id == 1 { "" } else { cluster.zone(voters[0]) }.to_owned();
         let row = CellRow {
@@ -119,8 +115,7 @@ proptest! {
 #[test]
 fn balancing_moves_the_first_cells_leader_unless_it_is_on_the_preferred_node() {
     for (preferred, expected) in [(None, [3, 1, 2]), (Some(1), [1, 3, 2])] {
-        let mut cluster =
-            ClusterModel { preferred, moves_replicas: false, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3]]) };
+        let mut cluster = ClusterModel { preferred, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3]]) };
         cluster.nodes[2].fitness = Fitness::Settling;
         assert!(next_step(&cluster).unwrap_err().starts_with("waiting for n3"));
         cluster.nodes[2].fitness = Fitness::Ready;
@@ -138,7 +133,7 @@ fn leaders_return_to_their_zone_even_if_that_is_uneven() {
 }
 
 #[test]
-fn lost_node_is_replaced_only_if_allowed_and_safe() {
+fn lost_node_is_replaced_only_if_safe() {
     let repaired = |edit: fn(&mut ClusterModel)| {
         let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "eu/a", "us"], &[[2, 1, 3]]);
         cluster.nodes[2].fitness = Fitness::Lost;
@@ -148,12 +143,10 @@ fn lost_node_is_replaced_only_if_allowed_and_safe() {
     };
     assert_eq!(repaired(|_| {}), [2, 1, 5], "node 4 shares node 1's zone");
     assert_eq!(repaired(|cluster| cluster.pause = Some("backup".to_owned())), [2, 1, 5]);
-    assert_eq!(repaired(|cluster| cluster.moves_replicas = false), [2, 1, 3]);
     assert_eq!(repaired(|cluster| cluster.nodes[2].fitness = Fitness::Offline), [2, 1, 3]);
     assert_eq!(repaired(|cluster| cluster.nodes[3].fitness = Fitness::Offline), [2, 1, 3]);
     assert_eq!(repaired(|cluster| cluster.cells[1].row.within = "eu".to_owned()), [2, 1, 3]);
     let remove = |cluster: &mut ClusterModel| {
-        cluster.moves_replicas = false;
         cluster.cells[1].row.within = "eu".to_owned();
         cluster.nodes.remove(2);
     };

@@ -4,8 +4,6 @@
 //! A session stores its expiry, which is extended while the client is connected. So no write is needed when a
 //! connection breaks, or a node dies. A periodic sweep deletes expired sessions, and sessions whose certificate was
 //! removed without a call to [`AwsClients::revoke_aws_certificate`].
-//!
-//! Sessions cannot be resumed while the leader runs a release that predates persistent sessions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,7 +31,7 @@ record! {
         /// Topic filters that the client has subscribed to.
         pub filters: Vec<String>,
         /// The pending jobs that the client has been notified of. Each is identified by its thing and the version of
-        /// `desired` that wrote the job. If an earlier release drops this field, the client is notified again.
+        /// `desired` that wrote the job.
         pub known_jobs: Vec<(TwinId, Version)> = Vec::new(),
     }
 }

@@ -10,9 +10,9 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
 use twin_core::record;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::consensus::ReplicaId;
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, site as site_family};
-use twin_storage::{ClusterFeature, RowChange};
 
 use super::directory::{CellDirectory, unreadable};
 use super::rows::{CellRow, ClusterRow, SiteRow};
@@ -81,8 +81,7 @@ impl CellDirectory {
         }
     }
 
-    /// Adds a cell with these initial voters. The caller must already have raised every node's storage format, so that
-    /// releases that predate cells refuse to open the files.
+    /// Adds a cell with these initial voters.
     pub(crate) async fn add_cell(
         &self,
         name: String,
@@ -120,9 +119,6 @@ impl CellDirectory {
 
         if cells.iter().any(|cell| cell.name == name) || name == FIRST_CELL_NAME {
             return refuse(format!("cell {name} already exists"));
-        }
-        if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
-            return refuse(format!("node {} runs a release that supports only one cell: upgrade it first", node.name));
         }
         if let Some((_, node)) = nodes.iter().find(|(_, node)| node.is_leaving) {
             return refuse(format!("node {0} is leaving: finish that with `twinctl node delete {0}` first", node.name));

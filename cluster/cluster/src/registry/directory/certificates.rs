@@ -35,10 +35,9 @@ record! {
         /// The SHA-256 of the device certificate's SubjectPublicKeyInfo; all zeros if no certificate is registered by
         /// its public key.
         pub sha256: [u8; 32],
-        /// The twin's incarnation at registration. Earlier releases accept the credentials only for this incarnation.
+        /// The twin's incarnation at registration.
         pub incarnation: Incarnation,
-        /// Keys that were imported with the device from another service. Ignored if the row also has a certificate, as
-        /// rows of earlier releases may.
+        /// Keys that were imported with the device from another service. Ignored if the row also has a certificate.
         pub keys: Vec<Vec<u8>> = Vec::new(),
         /// Fingerprints of certificates that were imported with the device from another service.
         pub thumbprints: Vec<Vec<u8>> = Vec::new(),

@@ -2,9 +2,6 @@
 //! invalid when that parent token does.
 //!
 //! A browser holds a console token instead of the admin token, which might never expire.
-//!
-//! An earlier release that ignores the `parent` field accepts a console token for its full 12 hours, even if the parent
-//! is revoked.
 
 use ring::rand::SecureRandom;
 use twin_core::ids::TokenName;

@@ -20,7 +20,7 @@ use twin_storage::families::RowType;
 use twin_storage::families::{
     Family, cell as cell_family, cluster as cluster_family, node as node_family, site as site_family,
 };
-use twin_storage::{FORMAT_READ, GroupReader, RowChange};
+use twin_storage::{FORMAT_VERSION, GroupReader, RowChange};
 
 use super::aws_sessions::SessionBytes;
 use super::cells::in_another_cell;
@@ -131,9 +131,9 @@ impl CellDirectory {
             http: String::new(),
             quic: String::new(),
             replaces: None,
-            state_format: FORMAT_READ,
+            state_format: FORMAT_VERSION,
             zone: String::new(),
-            features: Vec::new(),
+            features: crate::announced_features(),
             is_leaving: false,
         };
         let cell = CellRow::first(1);
@@ -327,9 +327,7 @@ impl CellDirectory {
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster)),
         ];
         rows.extend(self.token_store().site_tokens_removal(site)?);
-        if self.may_write(&RowType::SITE_PROFILE) {
-            rows.push(RowChange::delete(Family::Automation, RowType::SITE_PROFILE.site_prefix(None, site)));
-        }
+        rows.push(RowChange::delete(Family::Automation, RowType::SITE_PROFILE.site_prefix(None, site)));
         if self.has_further_cells() {
             rows.push(RowChange::delete(Family::Cluster, cluster_family::site_move(site)));
         }

@@ -1,7 +1,7 @@
 //! Tokens of scope `edit`, which handhelds present to a site's boxes.
 //!
 //! **Invariant:** no node accepts an `edit` token. A node recognises such a token only to explain the refusal. A prefix
-//! is added to the token's text before hashing, so that earlier releases cannot match any text to the stored hash.
+//! is added to the token's text before hashing, so that no admin token's text matches the stored hash.
 
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::limits::EDIT_TOKEN_HASH_PREFIX;

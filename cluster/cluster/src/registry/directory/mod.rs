@@ -12,7 +12,6 @@ mod console_tokens;
 mod decode_cache;
 mod directory;
 mod edit_tokens;
-mod features;
 mod gates;
 pub(crate) mod moves;
 mod nearer_moves;
@@ -31,6 +30,7 @@ mod sites;
 mod token_cache;
 pub mod tokens;
 mod uplinks;
+mod version;
 mod views;
 
 pub use cell_removal::CellChangeError;

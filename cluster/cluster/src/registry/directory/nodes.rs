@@ -9,7 +9,7 @@ use twin_consensus::peers::wire::ClusterIncarnation;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
-use twin_storage::{FORMAT_CELLS, FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
+use twin_storage::{FORMAT_VERSION, RowChange, Storage};
 
 use super::directory::CellDirectory;
 use super::directory::unreadable;
@@ -53,27 +53,14 @@ impl NodeTable<'_> {
         Ok(self.nodes()?.into_iter().map(member).collect())
     }
 
-    /// The state format that a joining node must be able to read. The named features that it must support are checked
-    /// separately.
-    pub(crate) fn written_format(self) -> Result<u32, Refusal> {
-        if self.directory.last_cell()? != FIRST_CELL {
-            return Ok(FORMAT_CELLS);
-        }
-        let read_by_all = self.nodes()?.iter().map(|(_, row)| row.state_format).min();
-        Ok(read_by_all.unwrap_or(FORMAT_VERSION).min(FORMAT_VERSION))
-    }
-
-    /// Whether this node's stored row matches its current addresses, format, features and name. The configured name is
+    /// Whether this node's stored row matches its current addresses, version and name. The configured name is
     /// ignored if another node already uses it.
-    pub(crate) fn knows(self, me: &ClusterMember, features: &[String]) -> bool {
+    pub(crate) fn knows(self, me: &ClusterMember) -> bool {
         let Ok(nodes) = self.nodes() else { return false };
         let is_named = |row: &NodeRow| row.name == row.name_when_given(&me.name, &nodes);
         let is_me = |row: &NodeRow| {
             let is_reached = row.peer == me.peer && row.http == me.http && row.quic == me.quic;
-            is_reached
-                && (row.replica, row.state_format) == (me.replica, FORMAT_READ)
-                && row.features == features
-                && is_named(row)
+            is_reached && (row.replica, row.state_format) == (me.replica, FORMAT_VERSION) && is_named(row)
         };
         nodes.iter().any(|(_, row)| row.key == me.key && is_me(row))
     }
@@ -113,7 +100,6 @@ impl NodeTable<'_> {
     pub(crate) async fn settle(
         self,
         me: &ClusterMember,
-        features: &[String],
         new_life: ClusterIncarnation,
         now: twin_core::numbers::WallTime,
     ) -> Result<(), Refusal> {
@@ -164,9 +150,9 @@ impl NodeTable<'_> {
             quic: or_before(&me.quic, &own.quic),
             // Keep `replaces`, because a replacement may become leader before the node that it replaces is removed.
             replaces: own.replaces.filter(|_| !needs_new_incarnation),
-            state_format: FORMAT_READ,
+            state_format: FORMAT_VERSION,
             zone: own.zone.clone(),
-            features: features.to_vec(),
+            features: crate::announced_features(),
             is_leaving: own.is_leaving && !needs_new_incarnation,
         };
         if *own != row {

@@ -131,13 +131,4 @@ impl CellDirectory {
         let site = site.clone();
         run_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit)).await
     }
-
-    /// Whether a log entry may contain rows of this type, including deletions. Rows of a named feature are allowed only
-    /// once it is in use, because a node of an earlier release stops at a row family that it does not know.
-    pub(crate) fn may_write(&self, row_type: &RowType) -> bool {
-        row_type
-            .feature
-            .filter(|feature| feature.is_named())
-            .is_none_or(|feature| self.node_table().is_in_use(feature) == Ok(true))
-    }
 }

@@ -1,8 +1,6 @@
 //! Shared access policies for back offices that use Azure's SDKs. Such a client signs requests with its key instead of
 //! sending the key, so the node must store the key itself rather than a hash. In all other respects a policy is a
 //! token.
-//!
-//! A release that predates policies reads a policy's row as a token whose secret nobody holds.
 
 use std::fmt;
 

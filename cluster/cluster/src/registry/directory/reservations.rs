@@ -36,7 +36,7 @@ impl CellDirectory {
         latest: Option<&CredentialRegistration>,
     ) -> Result<bool, Refusal> {
         let Some(row) = self.credential_row(device, latest)? else { return Ok(false) };
-        // Earlier releases did not store `reserved_for`, so fall back to the id's claim. If there is no claim either,
+        // A stored row may lack `reserved_for`, so fall back to the id's claim. If there is no claim either,
         // no site may use the id.
         let holder = match row.reserved_for {
             Some(holder) => Some(holder),

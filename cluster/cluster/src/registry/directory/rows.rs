@@ -59,18 +59,17 @@ record! {
         /// The bulk changes that have started and not yet ended. Every cell reads this when a twin's `tags` or
         /// `desired` is written.
         pub open_changes: OpenChanges = OpenChanges::NONE,
-        /// Whether the cluster was created by a release that has the feature `coverage`. An earlier release resets this
-        /// field to `false` when it writes the row.
-        pub is_born_with_coverage: bool = false,
+        /// Not read.
+        pub unused_1: bool = false,
         /// The latest backup, and the restores.
         pub backups: BackupHistory = BackupHistory::default(),
-        /// Whether the controller adds cells, and moves sites to balance load. Needs the feature `replica-moves`.
+        /// Whether the controller adds cells, and moves sites to balance load.
         pub balances: bool = false,
         /// The node that an operator last made the active node. The controller does not move the first cell's
         /// leadership away from it.
         pub preferred: Option<ReplicaId> = None,
-        /// Like `is_born_with_coverage`, for the feature `limits`.
-        pub is_born_with_limits: bool = false,
+        /// Not read.
+        pub unused_2: bool = false,
     }
 }
 
@@ -126,14 +125,13 @@ record! {
         pub quic: String = String::new(),
         /// The number of the node that this node replaces. The replaced node is removed once this node has caught up.
         pub replaces: Option<u64> = None,
-        /// The newest state format that the node can read.
+        /// The newest cluster version, and state format, that the node supports.
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
         /// The node's [zone](crate::node::zones); empty if it has none.
         pub zone: String = String::new(),
-        /// The named [cluster features](twin_storage::ClusterFeature) that the node supports.
+        /// The named features that the node [announces](crate::announced_features).
         pub features: Vec<String> = Vec::new(),
-        /// Whether the node is handing over its replicas and its vote before it is removed. Needs the feature
-        /// `node-leaving`.
+        /// Whether the node is handing over its replicas and its vote before it is removed.
         pub is_leaving: bool = false,
     }
 }
@@ -162,8 +160,7 @@ record! {
         /// The old group from which this group was recovered. Set until all site rows are reassigned from the old
         /// group.
         pub follows: Option<CellId> = None,
-        /// The zone that all replicas must stay within; empty if they are not restricted. Needs the feature
-        /// `cell-within`.
+        /// The zone that all replicas must stay within; empty if they are not restricted.
         pub within: String = String::new(),
         /// During a replica move, `voters` has four entries, of which the last is the move's target. This field names
         /// the voter that will be removed: the old replica, or the target if the move is withdrawn.

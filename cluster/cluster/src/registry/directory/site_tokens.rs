@@ -1,16 +1,10 @@
 //! Tokens that are limited to one site, such as a store manager's.
 //!
-//! **Invariant:** a release that predates site tokens never accepts them. Such a release would ignore the site in the
-//! row, and grant the scope for all sites. So a prefix is added to the token's text before hashing, and that release
-//! cannot match any text to the stored hash.
+//! The stored hash is that of the token's text with a prefix.
 //!
 //! **Invariant:** a token does not outlive its site. The token is refused once the registry knows that the site is
 //! being deleted. Its row is deleted in the same log entry as the site's row, so a later site with that id does not
 //! inherit it.
-//!
-//! An earlier release counts site tokens towards its limit of 256 tokens. It reads only the first 256 tokens, even when
-//! it checks whether the last `operate` token is being revoked. If that release deletes a site, the site's tokens stay
-//! valid for a new site with that id.
 
 use parking_lot::Mutex;
 use twin_consensus::{LeaderEpoch, LeaderHandle};
@@ -118,15 +112,6 @@ impl TokenStore<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Earlier releases compare the row's hash with the SHA-256 of the text.
-    #[test]
-    fn an_earlier_release_does_not_recognize_the_token_of_a_site() {
-        let text = "twm.kassel.secret";
-        assert_eq!(text_hash(text, None), hash(text));
-        assert_ne!(text_hash(text, Some(&SiteId::default_site())), hash(text));
-        assert!(String::from_utf8(vec![HASH_PREFIX, b't']).is_err(), "no other text has that hash");
-    }
 
     #[test]
     fn site_tokens_and_other_tokens_have_separate_limits() {

@@ -9,8 +9,8 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::families::{RowType, enrolment};
-use twin_storage::{ClusterFeature, RowChange};
 use twin_transports::auth::hex;
 use twin_transports::frames::fleet::check_serial;
 
@@ -19,7 +19,6 @@ use super::rows::{InvitationRow, SerialRow, sha256};
 use super::rules::{AcceptPlan, plan, violation};
 use super::waiting::WaitingBox;
 use crate::limits::{ACCEPTED_BOXES_PAGE, INVITATIONS_OF_BOXES_MAX};
-use crate::registry::FeatureError;
 use crate::rows::{decode, encode, unreadable};
 
 /// A new invitation for boxes. The secret is shown once, and only its hash is stored.
@@ -54,24 +53,15 @@ impl Fleet {
     /// flight.
     async fn run_to_completion<T: Send + 'static>(
         &self,
-        change: impl Future<Output = Result<T, FeatureError>> + Send + 'static,
-    ) -> Result<T, FeatureError> {
-        self.context.spawn(change).await.ok().flatten().unwrap_or_else(|| Err(owner_changed().into()))
+        change: impl Future<Output = Result<T, Refusal>> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.context.spawn(change).await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))
     }
 
     /// Creates an invitation for `count` boxes. If `revokes_others` is set, revokes all earlier invitations.
-    pub async fn invite(
-        &self,
-        count: u32,
-        life: Duration,
-        revokes_others: bool,
-    ) -> Result<NewInvitation, FeatureError> {
+    pub async fn invite(&self, count: u32, life: Duration, revokes_others: bool) -> Result<NewInvitation, Refusal> {
         let this: Self = self.context.feature();
-        self.run_to_completion(async move {
-            this.context.require(ClusterFeature::BOX_ENROLMENT).await?;
-            Ok(this.add_invitation(count, life, revokes_others).await?)
-        })
-        .await
+        self.run_to_completion(async move { this.add_invitation(count, life, revokes_others).await }).await
     }
 
     async fn add_invitation(&self, count: u32, life: Duration, revokes_others: bool) -> Result<NewInvitation, Refusal> {
@@ -137,7 +127,7 @@ impl Fleet {
     /// Accepts a serial number, and creates its gateway and the box's twin. Returns `false` if nothing changed, because
     /// the serial number was already accepted as that gateway.
     #[boxed_future]
-    pub async fn accept(&self, wanted: Acceptance) -> Result<bool, FeatureError> {
+    pub async fn accept(&self, wanted: Acceptance) -> Result<bool, Refusal> {
         check_serial(&wanted.serial).map_err(|rule| violation("bad-serial", "/serial", rule))?;
         wanted.gateway.box_twin().map_err(|error| {
             violation(
@@ -150,13 +140,13 @@ impl Fleet {
         self.run_to_completion(async move { this.carry_out(&wanted).await }).await
     }
 
-    async fn carry_out(&self, wanted: &Acceptance) -> Result<bool, FeatureError> {
+    async fn carry_out(&self, wanted: &Acceptance) -> Result<bool, Refusal> {
         let Acceptance { serial, gateway, replaces, .. } = wanted;
         let _accepting = self.state.accepting.lock().await;
         self.context.confirm_committed().await?;
 
         if self.context.cell_of_site(&gateway.site)?.is_none() {
-            return Err(Refusal::SiteNotFound { site: gateway.site.clone() }.into());
+            return Err(Refusal::SiteNotFound { site: gateway.site.clone() });
         }
         let has_gateway = self.ask_site(&gateway.site, fleet_request::Exists(gateway.clone())).await?;
 
@@ -174,7 +164,7 @@ impl Fleet {
                 // A box may have bound the serial number to its key in the meantime.
                 if self.row::<SerialRow>(&enrolment::serial(serial))? != before {
                     let what = format!("another request is enrolling box {serial}");
-                    return Err(Refusal::Busy { what, retry_after_ms: 100 }.into());
+                    return Err(Refusal::Busy { what, retry_after_ms: 100 });
                 }
                 writing
                     .commit(vec![RowChange::put(enrolment::FAMILY, enrolment::serial(serial), encode(&row))])
@@ -182,13 +172,8 @@ impl Fleet {
                 return Ok(true);
             }
             AcceptPlan::Reserve(key) => {
-                self.context.require(ClusterFeature::BOX_ENROLMENT).await?;
-                // Unless the feature `templates` is in use, the leader of the site's cell may run a release that does
-                // not support `ReserveReturning`.
-                let has_templates =
-                    self.context.cell.node.registry.node_table().is_in_use(ClusterFeature::TEMPLATES)?;
-                let is_returning = has_templates
-                    && self.waiting().await?.iter().any(|one| one.serial == *serial && one.former.is_some());
+                let is_returning =
+                    self.waiting().await?.iter().any(|one| one.serial == *serial && one.former.is_some());
                 let site = &gateway.site;
                 let replaces = *replaces;
                 let placeholder = if is_returning {

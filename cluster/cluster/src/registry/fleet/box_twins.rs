@@ -4,9 +4,8 @@
 //! or delete it. The protection begins when the gateway is added, and lasts as long as the gateway's row exists, even
 //! after the gateway is removed.
 //!
-//! The twin is recognised by its id, not by a stored flag. That needs no new row format, and also protects gateways
-//! that were added by earlier releases. A box cannot be accepted if a twin with that id already exists, unless
-//! `replaces` is set. Nodes of earlier releases enforce none of this.
+//! The twin is recognised by its id, not by a stored flag. A box cannot be accepted if a twin with that id already
+//! exists, unless `replaces` is set.
 
 use twin_core::command::TwinCommand;
 use twin_core::ids::{GatewayId, SiteId, TwinId};

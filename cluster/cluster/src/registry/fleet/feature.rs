@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::request::TypedRequest;
-use twin_storage::ClusterFeature;
 use twin_transports::frames::fleet::{self, EnrolAnswer};
 
 use super::waiting::WaitingList;
@@ -72,7 +71,6 @@ pub enum FleetResponse {
 
 #[async_trait]
 impl Feature for Fleet {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::BOX_ENROLMENT;
     const REQUEST_NAME: &'static str = "Fleet";
 
     type State = FleetState;
@@ -116,10 +114,9 @@ impl Fleet {
 mod tests {
     use super::*;
 
-    /// The named fields must stay in the same order as the fields of the tuple variants that earlier releases send,
-    /// such as the build at commit 645a0f67.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         let gateway = || GatewayId { site: SiteId::default_site(), name: "box".parse().unwrap() };
         let enrol = fleet::Enrol {
             serial: "serial".to_owned(),

@@ -7,7 +7,6 @@ use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use super::blocks::BlockCursor;
 use super::holds::{MovePermit, SiteHolds};
@@ -172,9 +171,6 @@ impl MoveDriver {
         drive: &mut MoveDriverState,
         is_sealed: bool,
     ) -> Result<(), Refusal> {
-        if !self.cell.directory.node_table().is_in_use(ClusterFeature::SERIES_BLOCKS)? {
-            return Ok(());
-        }
         if drive.blocks.0 != row.number {
             drive.blocks = (row.number, BlockCursor::Start);
         }

@@ -4,7 +4,7 @@
 //! any hold exists, no new move may close its site to requests.
 //!
 //! **Invariant:** a read is validated by the registry's count of moves, never by its hold. Holds live only in the
-//! memory of the registry's leader. A failover, or a leader whose release lacks holds, can therefore cause a retry, but
+//! memory of the registry's leader. A failover can therefore cause a retry, but
 //! never a wrong result.
 
 use std::collections::BTreeMap;
@@ -125,11 +125,7 @@ impl RegistryHandle {
         let deadline = Instant::now() + MOVE_STALL_TIMEOUT;
         loop {
             let is_late = Instant::now() >= deadline;
-            let has_no_moves = match self.set_hold(id, true).await {
-                // The leader runs a release without holds.
-                Err(Refusal::Invalid { .. }) => true,
-                response => response?,
-            };
+            let has_no_moves = self.set_hold(id, true).await?;
             if (has_no_moves || is_late)
                 && let Some(placement) = self.proven_placement().await?
                 && self.placement()? == Some(placement)

@@ -9,10 +9,10 @@ use twin_consensus::LeaderHandle;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
 use twin_storage::consensus::LogId;
 use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, RowType, cluster as cluster_family};
-use twin_storage::{ClusterFeature, RowChange};
 
 use super::tasks::{MoveTask, SiteCopyCursor, SiteMoves, SiteRowsPart, move_task, outdated};
 use crate::cell::events::EventId;
@@ -87,15 +87,12 @@ impl SiteMoves {
             return Ok(None);
         }
 
-        let mut rows = Vec::new();
-        let mut after = None;
-        if registry.node_table().is_in_use(ClusterFeature::SERIES_BLOCKS)? {
-            rows = match self.fetch_all_blocks(site, given.number, given.from).await {
-                Err(Refusal::Invalid { .. }) => return Ok(None),
-                blocks => blocks?,
-            };
-        }
+        let mut rows = match self.fetch_all_blocks(site, given.number, given.from).await {
+            Err(Refusal::Invalid { .. }) => return Ok(None),
+            blocks => blocks?,
+        };
 
+        let mut after = None;
         loop {
             let part = match self.fetch(site, given.number, given.from, after).await {
                 Err(Refusal::Invalid { .. }) => return Ok(None),

@@ -162,7 +162,7 @@ impl SiteMoves {
 
     /// Deletes the twins' rows of a site that has left, without any events for observers.
     async fn delete_twin_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
-        let row_types: Vec<_> = twin_row_types().filter(|row_type| self.cell.directory.may_write(row_type)).collect();
+        let row_types: Vec<_> = twin_row_types().collect();
         loop {
             let (twins, next) = self.twins_after(site, None).await?;
             for twins in twins.chunks(MOVE_PART_ROWS / (1 + row_types.len())) {

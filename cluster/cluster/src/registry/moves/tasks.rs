@@ -233,10 +233,9 @@ pub(super) fn outdated(site: &SiteId) -> impl FnOnce(StaleMoveRequest) -> Refusa
 mod tests {
     use super::*;
 
-    /// The named fields must stay in the same order as the fields of the tuple variants that earlier releases send,
-    /// such as the build at commit 645a0f67.
+    /// 0.4.0 sends the fields by position.
     #[test]
-    fn named_fields_are_encoded_like_the_released_tuples() {
+    fn named_fields_are_encoded_like_tuples() {
         twin_core::assert_encoded_as_tuples! {
             MoveTask::Leave { epoch: 7, to: CellId::new(3) },
             MoveTask::CopyBlocks { from: CellId::new(3), cursor: BlockCursor::Start },

@@ -13,7 +13,6 @@ use twin_core::grain::TurnHook as _;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::json;
 use twin_core::refusal::Refusal;
-use twin_storage::ClusterFeature;
 
 use crate::batch::Batch;
 use crate::feature::Automation;
@@ -83,7 +82,6 @@ impl Calls {
 
 #[async_trait]
 impl Feature for Calls {
-    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CALLS;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     type State = ();
     type Request = ();

@@ -1,12 +1,10 @@
 //! Uploads and rolls back behaviours, on the first cell's leader.
 
 use twin_automation::{DefinitionKind, DefinitionSet, StoredDefinition, invalid};
-use twin_cluster::FeatureError;
 use twin_core::ids::DefinitionName;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_runner::{Code, Failure, FailureKind, Language};
-use twin_storage::ClusterFeature;
 
 use super::code::sha256_text;
 use crate::editing::{Draft, PutOutcome};
@@ -26,7 +24,7 @@ impl Automation {
         members: Members,
         script: Option<(String, Code)>,
         draft: Draft<'_>,
-    ) -> Result<PutOutcome, FeatureError> {
+    ) -> Result<PutOutcome, Refusal> {
         let put = |set: &mut DefinitionSet| -> Result<PutOutcome, Refusal> {
             let old = set.get(DefinitionKind::Behaviour, name);
             let mut members = members.clone();
@@ -49,36 +47,20 @@ impl Automation {
             Ok(PutOutcome { definition, is_created, new_secret: None })
         };
 
-        // Dry run first, so that an invalid request enables no cluster feature, which would prevent a downgrade to an
-        // earlier release.
-        let tried = put(&mut self.definitions().await?)?;
+        // Validate the members before the more expensive compilation.
+        put(&mut self.definitions().await?)?;
 
         let code = script.as_ref().map(|(_, code)| code);
-        let mut is_es_module = false;
         if let Some(code) = code {
             let runtime = self.leader()?.runtime;
             let mut runner = runtime.settings.runners.lock_any().await;
-            is_es_module = runner.check(code).await.map_err(refusal_of)?;
+            runner.check(code).await.map_err(refusal_of)?;
         }
         if let Some(set) = draft {
-            return Ok(put(set)?);
+            return put(set);
         }
 
-        if tried.definition.reads_site_profile() {
-            self.cell.require(ClusterFeature::SITE_PROFILES).await?;
-        }
-        if tried.definition.compares_versions() {
-            self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
-        }
-        if is_es_module || tried.definition.uses_calls() {
-            self.cell.require(ClusterFeature::CALLS).await?;
-        }
-        if members.contains_key("run") {
-            self.cell.require(ClusterFeature::STORE_EDITS).await?;
-        }
-        self.cell.require(ClusterFeature::BEHAVIOURS).await?;
-        self.cell.require(ClusterFeature::AUTOMATION).await?;
-        Ok(self.edit_with_code(code, put).await?)
+        self.edit_with_code(code, put).await
     }
 
     /// Restores the version that a behaviour had before its last edit. The twins keep their state. Returns `None` if

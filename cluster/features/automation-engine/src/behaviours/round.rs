@@ -6,8 +6,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::OnceCell;
-use tokio::time::timeout;
 use twin_automation::{BehaviourCause, Definitions, Invocation, MailItem, TwinRequest, TwinResponse};
 use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
@@ -23,7 +21,7 @@ use super::waiting_calls::WaitingCall;
 use super::{creation, inbox, invoker};
 use crate::batch::Batch;
 use crate::jobs::Leader;
-use crate::limits::{RETRY_PAUSE, ROUND_WAIT_MAX, RUNNER_RETRY_PAUSE};
+use crate::limits::{RETRY_PAUSE, RUNNER_RETRY_PAUSE};
 
 pub(super) enum RoundEnd {
     Done,
@@ -123,14 +121,9 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     // If one of a twin's causes stays queued, the results of all its later causes are stale. So the first failure
     // determines when the twin is served next.
     let mut failed_at = None;
-    let is_feature_known = OnceCell::new();
     for (ran, answer) in ran.into_iter().zip(answers) {
         let at = ran.at;
-        let mut response = answer.and_then(|answer| TwinResponse::decode(&answer));
-        if matches!(response, Ok(TwinResponse::NeedsManyReminders)) {
-            let is_known = *is_feature_known.get_or_init(|| ask_for_many_reminders(leader)).await;
-            response = Ok(if is_known { TwinResponse::Stale } else { TwinResponse::Postponed });
-        }
+        let response = answer.and_then(|answer| TwinResponse::decode(&answer));
         if let Some(next) = claimed[at].settle(leader, ran, response)
             && failed_at.replace(at) != Some(at)
         {
@@ -146,14 +139,6 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     join_all(claimed.into_iter().zip(&mut claim.entries).map(|(twin, entry)| twin.release(leader, &mut entry.next)))
         .await;
     Ok(end)
-}
-
-/// Tries to enable the cluster feature for many reminders, and returns whether that succeeded. Waits at most
-/// [`ROUND_WAIT_MAX`], so that the round's other twins are not delayed.
-async fn ask_for_many_reminders(leader: &Leader) -> bool {
-    let own = leader.clone();
-    let asked = leader.cell.spawn(async move { own.require_many_reminders().await.is_ok() });
-    matches!(timeout(ROUND_WAIT_MAX, asked).await, Ok(Ok(Some(true))))
 }
 
 impl Claimed {

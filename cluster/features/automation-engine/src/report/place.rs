@@ -97,8 +97,8 @@ impl DeviceReport {
         let mut excluded = Vec::new();
         for tenure in &place.0 {
             let own = all.remove(&(tenure.twin.clone(), tenure.index));
-            // If the series has no `where`, or release 0.2.0 wrote the departure, it is unknown which twins should have
-            // had readings. Infer that from the readings that exist.
+            // If the series has no `where`, or the departure has only its first three fields, it is unknown which twins
+            // should have had readings. Infer that from the readings that exist.
             let is_implied =
                 (facts.selects_all || tenure.end.incarnation.is_none()) && (own.is_some() || !expected.is_empty());
             if tenure.end.series.contains(&facts.series) || is_implied {

@@ -7,10 +7,6 @@
 //! - Only applied items are sent, and only after this node has confirmed its leadership.
 //! - An item leaves its queue only after the receiver has accepted it, or as a dropped item that a `gap` message
 //!   counts.
-//!
-//! A leader of an earlier release behaves differently. It sends an alarm's clearing only to the sinks that select the
-//! alarm at that time. It discards a deleted site's messages, or sends them as messages of the site `default`. It does
-//! not sign with a replaced secret, gives critical alarms no priority, and shows no dropped items in the status.
 
 mod actor;
 mod alerts;

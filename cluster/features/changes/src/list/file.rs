@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use twin_cluster::FeatureError;
 use twin_cluster::SiteHold;
 use twin_cluster::feature::Placement;
 use twin_cluster::rows::encode;
@@ -21,7 +20,7 @@ use twin_core::value::Value;
 use twin_core::view::StoredTwin;
 use twin_price_list::{ColumnReading, HeldValues, LineFaults, ListField, ListProblem, PriceList, RowPatches};
 use twin_storage::families::{list_line, twin_head};
-use twin_storage::{ClusterFeature, Family, RowChange};
+use twin_storage::{Family, RowChange};
 
 use super::upload::check_twin_count;
 use super::{ChangeList, TwinLocation};
@@ -312,16 +311,9 @@ impl ChangeList {
         }
 
         if let Some(keys) = checked.list.keys() {
-            match changes.cell.require(ClusterFeature::LIST_KEYS).await {
-                Ok(()) => {
-                    self.store_lines(&checked).await?;
-                    (self.keys, self.twins) = (Some(keys), checked.twins);
-                    return Ok(checked.report);
-                }
-                // Some nodes are too old for key tags, so select the twins now instead of when the change starts.
-                Err(FeatureError::NodesTooOld { .. }) => {}
-                Err(FeatureError::Refusal(refusal)) => return Err(refusal),
-            }
+            self.store_lines(&checked).await?;
+            (self.keys, self.twins) = (Some(keys), checked.twins);
+            return Ok(checked.report);
         }
 
         let mut selection = Selection::new(&changes, &checked.list).await?;

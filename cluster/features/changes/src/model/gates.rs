@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_an_earlier_release_stored_have_no_gates() {
+    fn options_stored_without_the_fields_of_gates_have_no_gates() {
         let stored = encode(&(Some(5_u64), None::<String>, None::<String>));
         let options: RolloutOptions = decode("options", &stored).unwrap();
         assert_eq!(options, RolloutOptions { prefetch_ms: Some(5), ..RolloutOptions::default() });

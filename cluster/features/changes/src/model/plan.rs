@@ -55,12 +55,12 @@ record! {
 }
 
 impl RolloutOptions {
-    /// Returns true if an option is set that needs the cluster feature `rollout-options`.
+    /// Returns true if `prefetch`, `appliedIf` or `failedIf` is set.
     pub fn has_prefetch_or_conditions(&self) -> bool {
         self.prefetch_ms.is_some() || self.applied_if.is_some() || self.failed_if.is_some()
     }
 
-    /// Returns true if an option is set that needs the cluster feature `wave-gates`.
+    /// Returns true if `soak` or `approve` is set.
     pub fn has_gates(&self) -> bool {
         self.soak_ms > 0 || self.needs_approval
     }
@@ -74,12 +74,6 @@ impl ChangePlan {
         let value = || self.method.as_ref()?.payload.clone().map(Payload::Value);
         let absent = if self.job.is_some() { Payload::Empty } else { Value::Null.into() };
         text.map(Payload::Text).or_else(value).unwrap_or(absent)
-    }
-
-    /// Whether a release that ignores [`AzureJobFields::payload_text`] would call devices without the payload's data.
-    pub(crate) fn needs_payload_text(&self) -> bool {
-        self.payload_text().is_some_and(|text| text != "null")
-            && self.method.as_ref().is_some_and(|method| method.payload.is_none())
     }
 
     /// The contents that the patch of `desired` names.
@@ -187,14 +181,14 @@ mod tests {
             let plan = ChangePlan { method, job, ..ChangeRow::for_tests(ChangeStage::Changing).plan };
             let plan: ChangePlan = decode("plan", &encode(&plan)).unwrap();
             let payload = plan.call_payload();
-            (if payload.is_empty() { String::new() } else { payload.to_text() }, plan.needs_payload_text())
+            if payload.is_empty() { String::new() } else { payload.to_text() }
         };
         let job =
             |text: &str| Some(AzureJobFields { payload_text: Some(text.to_owned()), ..AzureJobFields::default() });
-        assert_eq!(sent(None, None), ("null".to_owned(), false));
-        assert_eq!(sent(None, Some(AzureJobFields::default())), (String::new(), false));
-        assert_eq!(sent(None, job("null")), ("null".to_owned(), false));
-        assert_eq!(sent(Some(1.5.into()), job("1.50")), ("1.50".to_owned(), false));
-        assert_eq!(sent(None, job("89491234567890123456")), ("89491234567890123456".to_owned(), true));
+        assert_eq!(sent(None, None), "null");
+        assert_eq!(sent(None, Some(AzureJobFields::default())), "");
+        assert_eq!(sent(None, job("null")), "null");
+        assert_eq!(sent(Some(1.5.into()), job("1.50")), "1.50");
+        assert_eq!(sent(None, job("89491234567890123456")), "89491234567890123456");
     }
 }

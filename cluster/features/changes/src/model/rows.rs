@@ -50,7 +50,7 @@ record! {
         /// waves.
         pub(crate) first_watched_wave: u32 = 0,
         /// The change's position in the order in which changes started; `None` if it has not started, calls a method,
-        /// or was started by an earlier release.
+        /// or was stored without an order.
         pub(crate) order: Option<ChangeOrder> = None,
         /// The fields by which the change's list selects twins. `None` if there is no list, the list has an id column,
         /// its upload has not ended, or its lines were deleted after the change ended.

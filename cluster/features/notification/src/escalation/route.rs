@@ -99,8 +99,8 @@ impl<'a> Pass<'a> {
 }
 
 impl Escalation {
-    /// Resolves the receipts whose messages have left their queues. Returns true if the row is from an earlier release
-    /// that left messages undelivered. All other steps that the earlier release fired count as accepted.
+    /// Resolves the receipts whose messages have left their queues. Returns true if the row was stored without
+    /// receipts, and has undelivered messages. Such a row's other fired steps count as accepted.
     pub(super) fn read_receipts(&mut self, Facts { routes, now, .. }: &Facts<'_>) -> bool {
         let is_earlier = self.receipts.is_none();
         let receipts = self.receipts.get_or_insert_with(|| {
@@ -122,7 +122,7 @@ impl Escalation {
         is_earlier && (!receipts.is_empty() || self.recipients.iter().any(|recipient| recipient.is_due))
     }
 
-    /// Returns true if this sink was notified of the alarm by an earlier release, which stored no receipts.
+    /// Returns true if this sink was notified of the alarm while the row had no receipts.
     pub(crate) fn lacks_receipt(&self, sink: u64) -> bool {
         self.receipts.is_none() && self.sinks.contains(&(sink, true))
     }

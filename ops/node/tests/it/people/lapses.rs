@@ -238,12 +238,6 @@ async fn lapses_notify_nobody_during_installation_a_mute_or_with_system_alarms_o
     for fridge in ["fridge-1", "fridge-quiet"] {
         retag(&admin, fridge, json!({"limit": null}));
     }
-    assert_eq!(
-        admin.post("config:test", json!({"effects": {"enableCoverage": true}})).expect(200).json()["warnings"],
-        json!([
-            "1 site would get the critical alarm unwatched-unreadable for 1 twin, such as fridge-1 in kassel (tags.limit is missing)"
-        ])
-    );
     pass(&clock, 26 * 60);
     pass(&clock, 1);
     assert_eq!(open_alarms(&admin), ["unwatched-unreadable"]);

@@ -59,14 +59,13 @@ impl BackupAssembler {
         self.unsent_bytes_max = BACKUP_END_BYTES_MAX as usize;
     }
 
-    /// Merges the rows in a cell's response, and returns whether the response includes the end of the cell's part of
-    /// the backup. Locks the assembler once per frame.
+    /// Merges the rows in a cell's response. Locks the assembler once per frame.
     pub(super) fn merge(
         this: &Mutex<Self>,
         cell: CellId,
         chunks: Receiver<Bytes>,
         key: Option<&StateKey>,
-    ) -> Result<bool, BackupAbort> {
+    ) -> Result<(), BackupAbort> {
         let (mut reader, manifest) = BackupReader::begin(ChunkReader { chunks, rest: Bytes::new() }).map_err(failed)?;
         if let Some(salt) = &manifest.sealed {
             let (key, salt) = key.zip(parse_salt(salt)).ok_or_else(|| {
@@ -74,16 +73,14 @@ impl BackupAssembler {
             })?;
             reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
         }
-        let mut has_ended = false;
         while let Some(frame) = reader.next_frame().map_err(failed)? {
-            has_ended |= matches!(frame, BackupFrame::GroupEnd { .. });
             match frame {
                 BackupFrame::Rows { bytes, .. } => this.lock().merge_rows(cell, bytes.into())?,
                 BackupFrame::GroupEnd { .. } if cell == FIRST_CELL => this.lock().end = Some(frame),
                 _ => {}
             }
         }
-        Ok(has_ended)
+        Ok(())
     }
 
     /// Writes the last rows, once all parts are merged.

@@ -107,7 +107,7 @@ struct Coordinator {
 struct Part {
     cell: CellId,
     steps: Cell<u64>,
-    /// Whether the cell's leader keeps the part open for further steps.
+    /// Whether the part has begun.
     is_open: Cell<bool>,
 }
 
@@ -153,12 +153,7 @@ impl Coordinator {
                 Some(answer) => answer,
                 None => self.step(part, PartStep::Copy, Bytes::new()).await?,
             };
-            if self.merge(part, answer).await? {
-                part.is_open.set(false);
-                tracing::warn!(cell = %part.cell, "a node of an earlier release leads this cell (Raft group), so the backup may \
-                    miss devices and messages that pass between cells meanwhile");
-            }
-            Ok(())
+            self.merge(part, answer).await
         };
 
         let poll = async {
@@ -215,12 +210,11 @@ impl Coordinator {
     /// Runs a step on one cell, and merges the rows that it returns.
     async fn fetch(&self, part: &Part, step: PartStep, body: Bytes) -> Result<(), BackupAbort> {
         let answer = self.step(part, step, body).await?;
-        self.merge(part, answer).await.map(drop)
+        self.merge(part, answer).await
     }
 
-    /// Merges a cell's response, with back-pressure from the client. Returns whether the response includes the end of
-    /// the part.
-    async fn merge(&self, part: &Part, mut answer: CellAnswer) -> Result<bool, BackupAbort> {
+    /// Merges a cell's response, with back-pressure from the client.
+    async fn merge(&self, part: &Part, mut answer: CellAnswer) -> Result<(), BackupAbort> {
         let (sender, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
         let assembler = self.assembler.clone();
         let backups = self.rest.backups.clone();

@@ -27,7 +27,7 @@ use crate::routing::forward::wanted_part;
 /// A step of a part. The variant names are part of the protocol between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum PartStep {
-    /// Begins the part, and sends all rows. A node running an earlier release also sends the frame that ends the part.
+    /// Begins the part, and sends all rows.
     Copy,
     /// Sends the rows that have changed since the copy, but only if the cell is close to its limit of tracked rows.
     Poll,

@@ -12,7 +12,6 @@ use twin_core::ids::SiteId;
 use twin_core::site::SiteReach;
 use twin_core::value::{Members, Number, Value};
 use twin_people::{Rights, Session};
-use twin_storage::ClusterFeature;
 use utoipa::ToSchema;
 
 use crate::RestState;
@@ -232,22 +231,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let what = if policy_site.is_some() { "policy" } else { "token" };
     audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
 
-    if let Some(site) = site.as_ref().filter(|_| scope == TokenScope::Edit) {
-        let registry = rest.cluster.registry()?;
-        // Requiring the feature blocks downgrades to an earlier release, so skip it if the site does not exist: such a
-        // request is refused below.
-        if registry.cell_of_site(site)?.is_some() {
-            registry.require_feature(ClusterFeature::STORE_EDITS).await?;
-        }
-    }
-    if scope == TokenScope::Report {
-        rest.cluster.registry()?.require_feature(ClusterFeature::MESSAGES).await?;
-    }
     let mut reach = SiteReach::All;
     if let Some(group) = &group {
-        // Require the feature first: a node of an earlier release would ignore `sites`, and give the token access to
-        // all sites.
-        rest.cluster.registry()?.require_feature(ClusterFeature::PEOPLE).await?;
         let people = rest.cluster.people()?;
         reach = people.current_directory()?.group(group)?;
     }

@@ -226,7 +226,6 @@ impl<'a> Page<'a> {
 
         let ListedAlarm { site, twin, alarm } = listed;
         let automation = self.cluster.automation();
-        automation.notification(site)?.require_links().await?;
 
         let selector =
             AlarmSelector { name: alarm.name.clone(), source: Some(alarm.source), number: Some(alarm.number) };

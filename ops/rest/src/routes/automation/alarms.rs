@@ -64,7 +64,6 @@ routes! {
             responses(
                 (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
                 (status = 404, description = "The {owner} or the open alarm was not found"),
-                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
             ),
         )
     }

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
-use twin_automation::{Body, Coverage, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
+use twin_automation::{Body, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
 use twin_automation_engine::{CalendarChange, ProfileChange};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::numbers::WallTime;
@@ -17,7 +17,7 @@ use twin_people::SignIn;
 use twin_transports::frames::fleet::check_serial;
 
 use super::definitions::{COLLECTIONS, store};
-use super::warnings::{differences_of_limits, lost_readings, midnight_step_warning};
+use super::warnings::{lost_readings, midnight_step_warning};
 use crate::RestState;
 use crate::limits::CONFIG_DEFINITIONS_MAX;
 use crate::request::body::{AcceptedContentType, members, read_json};
@@ -71,17 +71,6 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let before = Definitions::compile(&draft)?;
     let effects =
         body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"), &mut draft)).transpose()?;
-    if effects.as_ref().is_some_and(|effects| effects.enables_coverage) && (!items.is_empty() || prunes == Some(true)) {
-        return Err(body.invalid("effects", "enableCoverage cannot be tested together with definitions").into());
-    }
-    let mut differences = Vec::new();
-    if effects.as_ref().is_some_and(|effects| effects.enables_coverage)
-        && !before.has_limits
-        && rest.cluster.automation().of_all_sites()?.possible_coverage()? == Coverage::Limits
-    {
-        draft.enable_coverage(Coverage::Limits);
-        differences = differences_of_limits(&before);
-    }
 
     let is_listed = |stored: &StoredDefinition| {
         let is_named = |name: &str| stored.kind == DefinitionKind::SignIn || name == stored.name.as_str();
@@ -137,7 +126,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         let health = rest.cluster.cell()?.feature::<Health>();
         preview = health.preview(CoverageDraft { definitions: draft, ..effects }).await?;
     }
-    warnings.extend(preview.warnings.into_iter().chain(differences));
+    warnings.extend(preview.warnings);
     json(
         StatusCode::OK,
         &ConfigTest {
@@ -174,10 +163,6 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
         definitions.remove(kind, &name);
     }
 
-    let is_alone = effects.as_object().is_some_and(|members| members.len() == 1);
-    let enables = body.read("enableCoverage", "true, and the only member", |value| {
-        (*value == Value::Bool(true) && is_alone).then_some(())
-    })?;
     let site_tags = body.read("siteTags", "an object with the tags of each site", |sites| {
         sites
             .as_object()?
@@ -200,7 +185,7 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
         definitions: DefinitionSet::default(),
         site_tags: site_tags.unwrap_or_default(),
         removed_gateways: removed.collect::<Result<_, HttpProblem>>()?,
-        enables_coverage: enables.is_some(),
+        unused: false,
     })
 }
 

@@ -1,11 +1,11 @@
-//! Routes that read and enable coverage, and that list which alarm rules and series currently work for each twin of a
+//! Routes that read the state of coverage, and that list which alarm rules and series currently work for each twin of a
 //! site.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation as api;
-use twin_automation::{Coverage, CoveragePair};
+use twin_automation::CoveragePair;
 use twin_core::ids::TwinId;
 use twin_health::TwinCoverage;
 
@@ -21,7 +21,7 @@ routes! {
     GET "/coverage" => coverage {
         scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
         openapi(
-            tag = "automation", operation_id = "getCoverage", summary = "Reads whether coverage is on",
+            tag = "automation", operation_id = "getCoverage", summary = "Reads the state of coverage, which is always on",
             responses((status = 200, description = "The state of coverage", body = api::Coverage)),
         )
     }
@@ -30,9 +30,8 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("enabling coverage (the request is safe to retry)"),
         openapi(
-            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and lapses, binding limits, late readings and directly connected devices raise alarms",
-            description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards. While a node is too old for limits, the response has `limits: false`.",
-            responses((status = 200, description = "Coverage is on", body = api::Coverage), (status = 409, description = "A node is too old")),
+            tag = "automation", operation_id = "enableCoverage", summary = "Reads the state of coverage, which is always on",
+            responses((status = 200, description = "Coverage is on", body = api::Coverage)),
         )
     }
 
@@ -47,29 +46,18 @@ routes! {
     }
 }
 
-async fn coverage(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn coverage(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let coverage = rest.cluster.automation().of_all_sites()?.definitions().await?.coverage;
-    json(StatusCode::OK, &coverage_body(coverage))
-}
-
-fn coverage_body(level: Coverage) -> api::Coverage {
-    api::Coverage {
-        enabled: level != Coverage::Off,
-        explicit: level >= Coverage::Explicit,
-        limits: level == Coverage::Limits,
-    }
+    json(StatusCode::OK, &api::Coverage { enabled: true, explicit: true, limits: true })
 }
 
 async fn enable_coverage(
     request: HttpRequest,
     payload: Payload,
-    rest: Data<RestState>,
+    _: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "enabling coverage").await?;
-    let level = rest.cluster.automation().of_all_sites()?.enable_coverage().await?;
-    json(StatusCode::OK, &coverage_body(level))
+    coverage(request).await
 }
 
 /// Selects the coverage pairs (a twin with a rule, series or binding limit) to list. Pairs of rules and series are

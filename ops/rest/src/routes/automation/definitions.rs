@@ -62,7 +62,7 @@ routes! {
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
                 (status = 201, description = "Created", body = DefinitionBody<'_>),
-                (status = 409, description = "A node runs an older release that does not support the definition, or twins would go unwatched"),
+                (status = 409, description = "Twins would go unwatched"),
             ),
         )
     }
@@ -96,7 +96,6 @@ routes! {
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
                 (status = 201, description = "Created", body = DefinitionBody<'_>),
-                (status = 409, description = "A node runs an older release that does not support sign-in"),
             ),
         )
     }

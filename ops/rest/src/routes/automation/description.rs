@@ -174,8 +174,7 @@ struct ConfigEffects {
     /// The definitions that would be deleted, each as `COLLECTION/NAME`.
     #[schema(nullable = false)]
     removed_definitions: Option<Vec<String>>,
-    /// `true`: lists the alarms that the current lapses would open once coverage is enabled. Cannot be combined with
-    /// any other change.
+    /// Ignored, since coverage is always on.
     #[schema(nullable = false)]
     enable_coverage: Option<bool>,
 }

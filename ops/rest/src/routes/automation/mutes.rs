@@ -41,7 +41,6 @@ routes! {
             responses(
                 (status = 200, description = "The mute", body = api::Mute),
                 (status = 404, description = "{Owner} not found"),
-                (status = 409, description = "A node runs an older release that does not support notification"),
             ),
         )
     }

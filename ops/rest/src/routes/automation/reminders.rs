@@ -45,7 +45,6 @@ routes! {
                 (status = 200, description = "The reminder was replaced, and its timer restarts now", body = api::Reminder),
                 (status = 201, description = "Created", body = api::Reminder),
                 (status = 404, description = "Twin not found"),
-                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
             ),
         )
     }

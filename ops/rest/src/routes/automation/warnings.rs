@@ -71,31 +71,6 @@ fn limit_warnings(template: &StoredDefinition, cells: &[(String, Option<CellStat
     own.map(|(_, warning)| warning.clone()).collect()
 }
 
-/// Describes how these definitions would behave differently once the `limits` level of coverage is enabled. Does not
-/// list the alarms that current lapses would raise.
-pub(super) fn differences_of_limits(definitions: &Definitions) -> Vec<String> {
-    let mut lines = Vec::new();
-
-    if !definitions.policies.is_empty() {
-        let archives = definitions.sinks.iter().filter(|sink| sink.sends_alarms() && !sink.pages);
-        lines.extend(archives.map(|sink| {
-            format!("sink {} would no longer count as a person: if it notifies people, set `pages = true`", sink.name)
-        }));
-        lines.push(
-            "behaviour-failed, rule-failed and template-failed would skip steps to roles, unless a policy names them in `alarms`".to_owned(),
-        );
-        lines.push(
-            "box-fault would wait five minutes, and an outage would be muted while all its devices are".to_owned(),
-        );
-    }
-    if definitions.has_binding_limit() {
-        lines.push("an alarm that ends while its value is beyond a binding limit would end as `outside`, which is no all-clear".to_owned());
-        lines
-            .push("devices that were replaced, disabled or never registered would be reported within hours".to_owned());
-    }
-    lines
-}
-
 /// Warns of a rule that applies to no twin, or a policy that matches no rule's alarm, according to the coverage audits
 /// of all cells. Returns `None` unless every cell has an up-to-date audit and some cell has devices.
 fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStatus>)]) -> Option<&'static str> {

@@ -148,7 +148,6 @@ impl From<ChangeError> for HttpProblem {
             ChangeError::NoApprovalPending(_) => conflict("no-approval-pending"),
             ChangeError::Irreversible(_) => conflict("change-irreversible"),
             ChangeError::TooMany => conflict("too-many-changes"),
-            ChangeError::NodesTooOld(_) | ChangeError::OptionUnsupported(_) => conflict("nodes-too-old"),
         }
     }
 }

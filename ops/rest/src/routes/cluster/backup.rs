@@ -32,7 +32,6 @@ use crate::request::body::bodiless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
-use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
 
 routes! {
@@ -111,22 +110,15 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     bodiless(payload, "a backup").await?;
     rest.cluster.cell()?.committed_before().await?;
-    let is_part = wanted_part(&request).is_some();
-    if rest.cluster.has_further_cells() && !is_part {
+    if rest.cluster.has_further_cells() {
         return back_up_all_cells(&request, &rest, keys).await;
     }
 
-    // A coordinator that runs an earlier release uses this single request to fetch a cell's whole part of a backup.
-    let backup = match rest.cell.filter(|_| is_part) {
-        Some(cell) => rest.backups.source.begin_group(cell).await,
-        None => rest.backups.source.begin().await,
-    };
-    let (mut backup, estimate) = estimated(&rest, backup.map_err(refused)?).await?;
+    let (mut backup, estimate) = estimated(&rest, rest.backups.source.begin().await.map_err(refused)?).await?;
 
     let cell = rest.cluster.cell()?.clone();
     let runtime = rest.runtime.clone();
-    // One cell's part of a backup has no CA files: the node that merges the parts adds its own CA files.
-    respond(&request, &rest, estimate, (keys, keys && !is_part), move || next_chunk(&mut backup, &cell, &runtime)).await
+    respond(&request, &rest, estimate, (keys, keys), move || next_chunk(&mut backup, &cell, &runtime)).await
 }
 
 /// Estimates the backup's rows and bytes on a blocking thread, and returns the backup with that estimate.
@@ -231,7 +223,7 @@ pub(crate) fn begin(
         node: rest.backups.node.clone(),
         created_at: rfc3339(rest.clock.wall()),
         release: env!("CARGO_PKG_VERSION").to_owned(),
-        storage_format: rest.cluster.registry()?.backup_format()?,
+        storage_format: rest.cluster.registry()?.version()?,
         lineage: rest.cluster.registry()?.lineage(),
         keys,
         ca,

@@ -32,12 +32,11 @@ routes! {
         idempotency: Refused("adding a cell (a retry is refused because the name is taken)"),
         openapi(
             tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
-            description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
             request_body(content = AddBody, content_type = "application/json"),
             responses(
                 (status = 201, description = "Added", body = api::Cell),
                 (status = 404, description = "Node not found"),
-                (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), the node `near` is outside that zone, or a node is unreachable or runs an earlier release"),
+                (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), or the node `near` is outside that zone"),
             ),
         )
     }
@@ -55,11 +54,9 @@ routes! {
         idempotency: Refused("turning balancing on or off (the request is safe to retry)"),
         openapi(
             tag = "nodes", operation_id = "setBalance", summary = "Allows or forbids adding cells and moving sites for load",
-            description = "Once this was enabled, earlier releases can no longer open any node's data files.",
             request_body(content = BalanceBody, content_type = "application/json"),
             responses(
                 (status = 200, description = "The controller's status", body = api::Balance),
-                (status = 409, description = "A node runs an earlier release (`nodes-too-old`)"),
             ),
         )
     }
@@ -236,7 +233,7 @@ async fn balance(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     let status = rest.cluster.registry()?.balance_status().await?;
     let mut body = api::Balance::default();
     body.enabled = status.is_enabled;
-    body.moves_replicas = status.moves_replicas;
+    body.moves_replicas = true;
     body.activity = status.activity;
     body.cells_needed = status.cells_needed;
     body.lacking = status.lacking;

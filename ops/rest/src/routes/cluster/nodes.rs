@@ -62,7 +62,7 @@ routes! {
             description = "Repeat the request until it responds with 204. An offline node is removed at once.",
             params(("name" = String, Path, description = "The node's name")),
             request_body(content = LeaveBody, content_type = "application/json"),
-            responses((status = 204, description = "Removed"), (status = 202, description = "The node is leaving", body = api::NodeLeaving), (status = 404, description = "Node not found"), (status = 409, description = "Too few nodes would stay, a majority needs the offline node, or a node runs an earlier release")),
+            responses((status = 204, description = "Removed"), (status = 202, description = "The node is leaving", body = api::NodeLeaving), (status = 404, description = "Node not found"), (status = 409, description = "Too few nodes would stay, or a majority needs the offline node")),
         )
     }
 
@@ -148,6 +148,7 @@ fn node_body(node: NodeView) -> api::Node {
         needed: node.needed,
         draining: node.draining,
         leaving: node.is_leaving,
+        version: node.version,
         lag_entries: node.lag_entries,
         lag_ms: node.lag.map(|lag| lag.as_millis() as u64),
         groups: node.groups.into_iter().map(group_body).collect(),
@@ -155,8 +156,8 @@ fn node_body(node: NodeView) -> api::Node {
     }
 }
 
-fn nodes_body(ClusterView { nodes, active, losses_survived }: ClusterView) -> api::Nodes {
-    api::Nodes { nodes: nodes.into_iter().map(node_body).collect(), active, losses_survived }
+fn nodes_body(ClusterView { version, nodes, active, losses_survived }: ClusterView) -> api::Nodes {
+    api::Nodes { nodes: nodes.into_iter().map(node_body).collect(), active, losses_survived, version: Some(version) }
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -184,7 +185,6 @@ impl From<NodeChangeError> for HttpProblem {
             NodeChangeError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "node-not-found", detail),
             NodeChangeError::Needed(_) => Self::new(StatusCode::CONFLICT, "node-needed", detail),
             NodeChangeError::Refused(refusal) => refusal.into(),
-            NodeChangeError::Feature(error) => error.into(),
         }
     }
 }

@@ -57,7 +57,6 @@ impl From<ContentError> for HttpProblem {
             ContentError::HashMismatch(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "hash-mismatch", detail),
             ContentError::Full(_) => Self::new(StatusCode::INSUFFICIENT_STORAGE, "content-full", detail),
             ContentError::InUse(_) => Self::new(StatusCode::CONFLICT, "content-in-use", detail),
-            ContentError::NodesTooOld(_) => Self::new(StatusCode::CONFLICT, "nodes-too-old", detail),
             _ => Self::internal(detail),
         }
     }

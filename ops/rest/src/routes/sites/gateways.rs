@@ -179,7 +179,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
     let audit_suffix = audit_suffix(key);
     let title = given.get("title").map(title).transpose()?.unwrap_or_default();
-    // Omit an empty title, so that the idempotency fingerprint matches that of earlier releases.
+    // An empty title is not part of the stored idempotency fingerprint.
     let asked: &[&str] = if title.is_empty() { &[&audit_suffix] } else { &[&audit_suffix, &title] };
     let once = keyed(&request, "gateway 1", asked)?;
     audit_detail(&request, format!("gateway {name}{audit_suffix}"));

@@ -112,8 +112,7 @@ struct GroupDeviceCounts {
     own: u64,
     /// False if the counts are lower bounds, because a cell did not answer or counting took too long.
     complete: bool,
-    /// False until all nodes support the feature `group-members`. Until then, no imported credential follows a group
-    /// credential.
+    /// Always true.
     imports_follow: bool,
 }
 
@@ -162,9 +161,8 @@ async fn count(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespon
         return Err(not_found(&name));
     }
 
-    let imports_follow = credentials.membership()?.is_enabled;
     let (GroupCounts { imported, without_credentials, own }, complete) = credentials.count(&name).await;
-    json(StatusCode::OK, &GroupDeviceCounts { imported, without_credentials, own, complete, imports_follow })
+    json(StatusCode::OK, &GroupDeviceCounts { imported, without_credentials, own, complete, imports_follow: true })
 }
 
 fn not_found(name: &DefinitionName) -> HttpProblem {

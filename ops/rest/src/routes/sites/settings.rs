@@ -165,9 +165,6 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let asked_cell =
         place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
     let automation = rest.cluster.automation().of_this_cell()?;
-    if let Some(profile) = &profile {
-        automation.require_site_profiles(profile).await?;
-    }
     assign_new_site(&rest, &id, asked_cell).await?;
 
     // While a site is moving, only its placement can be changed. So skip writing the settings if `place` is the

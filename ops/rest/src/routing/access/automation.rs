@@ -10,7 +10,7 @@ use twin_automation_engine::{
     AlarmCommand, AlarmPage, AlarmQuery, Automation, AutomationSettings, Called, Calls, ListedAlarm, PostedMessage,
     Report, ReportRequest, SavedReminder,
 };
-use twin_cluster::{FeatureError, UnknownDevice};
+use twin_cluster::UnknownDevice;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -72,7 +72,7 @@ impl AutomationAccess<'_> {
         &self,
         twin: &TwinId,
         command: AlarmCommand,
-    ) -> Result<Option<ListedAlarm>, FeatureError> {
+    ) -> Result<Option<ListedAlarm>, Refusal> {
         self.automation.act_on_alarm(twin, self.access.limit_of(twin).await?.as_ref(), command).await
     }
 
@@ -80,7 +80,7 @@ impl AutomationAccess<'_> {
         &self,
         site: &SiteId,
         command: AlarmCommand,
-    ) -> Result<Option<ListedAlarm>, FeatureError> {
+    ) -> Result<Option<ListedAlarm>, Refusal> {
         self.access.check(site)?;
         self.automation.act_on_site_alarm(site, command).await
     }
@@ -129,11 +129,7 @@ impl AutomationAccess<'_> {
         self.automation.edit_policy(site).await
     }
 
-    pub(crate) async fn change_edit_policy(
-        &self,
-        site: &SiteId,
-        change: PolicyChange,
-    ) -> Result<EditPolicy, FeatureError> {
+    pub(crate) async fn change_edit_policy(&self, site: &SiteId, change: PolicyChange) -> Result<EditPolicy, Refusal> {
         self.access.check(site)?;
         self.automation.change_edit_policy(site, change).await
     }
@@ -147,11 +143,7 @@ impl AutomationAccess<'_> {
         self.automation.reminders(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 
-    pub(crate) async fn put_reminder(
-        &self,
-        twin: &TwinId,
-        reminder: NewReminder,
-    ) -> Result<SavedReminder, FeatureError> {
+    pub(crate) async fn put_reminder(&self, twin: &TwinId, reminder: NewReminder) -> Result<SavedReminder, Refusal> {
         self.automation.put_reminder(twin, self.access.limit_of(twin).await?.as_ref(), reminder).await
     }
 

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use twin_api::automation::Coverage;
-use twin_client::ApiPath;
 use twin_core::ids::TwinId;
 
 use super::definitions::problem_of;
@@ -27,12 +25,6 @@ pub(super) fn preview(
     plan: &mut Plan,
     problems: &mut Problems,
 ) -> Result<(), CommandError> {
-    let coverage: Coverage = match client.get(ApiPath::new("coverage")) {
-        // A node of an earlier release has no preview.
-        Err(CommandError::Refused(problem)) if problem.status == 404 => return Ok(()),
-        response => response?.read()?,
-    };
-
     request["definitions"] = items.iter().map(|(_, item)| item.clone()).collect();
     let mut planned = planned_tags.iter().peekable();
     let mut after = None;
@@ -58,11 +50,11 @@ pub(super) fn preview(
                 plan.warnings.extend(tested.warnings);
                 let is_loss =
                     tested.loses_checked_coverage.filter(|_| plan.is_partial).unwrap_or(tested.loses_coverage);
-                plan.discards_coverage |= is_loss && coverage.explicit;
+                plan.discards_coverage |= is_loss;
             }
             Err(error) => {
                 plan.warnings.push(format!("the twins were not checked for a loss of coverage: {error}"));
-                plan.discards_coverage = coverage.explicit;
+                plan.discards_coverage = true;
                 return Ok(());
             }
         }

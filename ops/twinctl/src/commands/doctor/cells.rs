@@ -78,15 +78,6 @@ pub(super) fn check(
     if let Some(needed) = balance.as_ref().and_then(|balance| balance.cells_needed) {
         check_surplus(findings, &cells[1..], needed)?;
     }
-    if balance.is_some_and(|balance| !balance.moves_replicas) {
-        let remedy = "once all nodes are upgraded, run `twinctl cluster balance on` or add a cell; earlier releases then cannot open the data";
-        findings.add(
-            FindingSeverity::Warning,
-            "cells",
-            "the replicas of a dead node are not replaced automatically",
-            remedy,
-        )?;
-    }
 
     // Probe each node only once, since an unreachable node costs a timeout.
     let mut asked = BTreeMap::new();

@@ -149,6 +149,12 @@ pub(super) fn check(
         findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
 
+    for name in late_nodes(&nodes) {
+        let found = format!("node {name} runs an older release, and holds the cluster's version back");
+        let remedy = format!("upgrade the node, or run `twinctl node delete {name}` if it will not return");
+        findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
+    }
+
     for Node { name, .. } in nodes.iter().filter(|node| node.leaving) {
         let remedy =
             format!("finish that with `twinctl node delete {name}`, or cancel it with `twinctl node resume {name}`");
@@ -173,6 +179,15 @@ pub(super) fn check(
         Some(NodeRestAddress { name, http: http?, is_displaced })
     };
     Ok(nodes.into_iter().filter_map(address).collect())
+}
+
+/// The names of the nodes that support an older cluster version than another node. An active node of 0.4.0 reports no
+/// versions, so it is the only node that is known to be late.
+fn late_nodes(nodes: &[Node]) -> impl Iterator<Item = &str> {
+    let newest = nodes.iter().filter_map(|node| node.version).max();
+    let is_late =
+        move |node: &&Node| node.version < newest || newest.is_none() && node.state.as_deref() == Some("active");
+    nodes.iter().filter(is_late).map(|node| node.name.as_str())
 }
 
 /// Reports a node that is online according to the active node, but unreachable from here. It may be healthy, behind a

@@ -1,6 +1,6 @@
 //! Checks for broken sign-in, roles that grant nothing, and alarms that would notify nobody.
 
-use twin_api::automation::Coverage;
+use serde_json::Value;
 use twin_client::{ApiPath, Definition, DefinitionKind};
 
 use super::finding::{DoctorFindings, FindingSeverity};
@@ -66,26 +66,19 @@ pub(super) fn check(findings: &mut DoctorFindings, client: &Client) -> Result<()
     check_coverage(findings, client)
 }
 
-/// Warns if coverage is disabled, if no policy or sink notifies a person of alarms, or if there is no heartbeat sink.
+/// If a rule or a limit can raise an alarm, warns if no policy or sink notifies a person of alarms, or if there is no
+/// heartbeat sink.
 fn check_coverage(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     let list = |kind: DefinitionKind| read::<DefinitionList>(client, kind.path()).map(|list| list.items);
-    let Some(coverage) = read::<Coverage>(client, ApiPath::new("coverage")) else { return Ok(()) };
     let mut warn = |found: &str, remedy: &str| findings.add(FindingSeverity::Warning, "coverage", found, remedy);
 
-    if !coverage.limits
-        && list(DefinitionKind::Rule)
-            .is_some_and(|rules| rules.iter().any(|rule| !coverage.enabled || rule.body.contains_key("alarm")))
-    {
-        let found = if coverage.enabled {
-            "is without limits: watches are refused, and binding limits raise no alarms"
-        } else {
-            "is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms"
-        };
-        return warn(found, "run `twinctl coverage enable` once all nodes are upgraded");
-    }
-
-    let Some((sinks, policies)) =
-        list(DefinitionKind::Sink).zip(list(DefinitionKind::Policy)).filter(|_| coverage.limits)
+    let has_limit = |template: &Definition| {
+        let mut properties = template.body.get("properties").and_then(Value::as_object).into_iter().flatten();
+        properties.any(|(_, property)| property.get("max").or(property.get("watch")).is_some())
+    };
+    let has_alarms = list(DefinitionKind::Rule).iter().flatten().any(|rule| rule.body.contains_key("alarm"))
+        || list(DefinitionKind::Template).iter().flatten().any(has_limit);
+    let Some((sinks, policies)) = list(DefinitionKind::Sink).zip(list(DefinitionKind::Policy)).filter(|_| has_alarms)
     else {
         return Ok(());
     };

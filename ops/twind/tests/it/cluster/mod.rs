@@ -18,7 +18,6 @@ mod new_lives;
 mod old_data;
 mod refused;
 mod released;
-mod released_limits;
 pub mod reporting;
 mod restarts;
 mod steered;

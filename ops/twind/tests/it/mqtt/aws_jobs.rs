@@ -7,10 +7,9 @@ use super::aws::{connected, node};
 use super::certificate::Certificate;
 use super::client::Client;
 use super::sdk::Device;
-use super::standby::{join, three_voters};
+use super::standby::three_voters;
 use super::{Node, unused_host};
-use crate::cluster::three::{answer, free_udp, twinctl};
-use crate::process::{program, released_programs};
+use crate::cluster::three::{answer, twinctl};
 
 fn job(id: &str) -> Value {
     json!({ "aws:job": { "id": id, "document": r#"{"firmware.url":"https://example.com/2.bin"}"# } })
@@ -188,50 +187,6 @@ fn an_update_is_accepted_once_while_jobs_are_set() {
             assert_eq!(request(&mut client, "shadow/update", &update).1["clientToken"], number.to_string());
         }
     });
-}
-
-/// Reads the classic shadow's version before and after a job is set.
-fn versions_around_job(node: &Node, certificate: &Certificate, id: &str) -> [u64; 2] {
-    let mut client = signed_in(node, certificate, true);
-    subscribe(&mut client, "shadow/get/accepted");
-    let mut version = || request(&mut client, "shadow/get", &json!({})).1["version"].as_u64().unwrap();
-
-    let before = version();
-    node.desire("lamp-8", job(id));
-    [before, version()]
-}
-
-#[test]
-fn shadows_share_their_version_while_a_released_node_remains_and_none_goes_back() {
-    let Some(released) = released_programs("645a0f67") else { return };
-    let released = released.join("twind");
-    let dir = tempfile::tempdir().unwrap();
-    let certificate = Certificate::new(dir.path(), "lamp-8");
-    let peers = [free_udp(), free_udp()].map(|address| address.to_string());
-
-    let flags = ["--node-name", "n1", "--peer", &peers[0]];
-    let n1 = Node::start_program(&released, &dir.path().join("n1"), unused_host(), &flags);
-    n1.grant_thing_access("lamp-8", &certificate, false);
-    n1.desire("lamp-8", json!({ "on": true }));
-    let n2 = join(&n1, &peers[0], dir.path(), "n2", &["--peer", &peers[1]]);
-    let [first, shared] = versions_around_job(&n2, &certificate, "released-leader");
-    assert_eq!(shared, first + 1);
-
-    // Swap the roles instead of the programs: the cluster learns of a downgrade only once the node has announced it.
-    let prefer = || {
-        n2.twind.request("POST", "nodes/n2/prefer", None);
-        n2.twind.request("GET", "nodes", None).1
-    };
-    wait_for("the upgraded node is active", prefer, |nodes| nodes["active"] == "n2");
-    assert_eq!(answer(&n2.twind, "GET", "twins", None).0, 200);
-    assert_eq!(versions_around_job(&n2, &certificate, "released-standby"), [shared, shared + 1]);
-
-    n1.twind.kill();
-    let _upgraded = Node::start_program(program(), &n1.dir, n1.host, &["--peer", &peers[0]]);
-    let attempt = std::cell::Cell::new(0);
-    let versions = || versions_around_job(&n2, &certificate, &format!("job-{}", attempt.replace(attempt.get() + 1)));
-    let [own, _] = wait_for("a job no longer changes the version", versions, |[before, after]| before == after);
-    assert_eq!(own, shared + attempt.get());
 }
 
 #[test]

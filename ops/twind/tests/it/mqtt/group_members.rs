@@ -28,12 +28,12 @@ fn with_keys(id: &str, site: &str, primary: &str, secondary: &str) -> Value {
 }
 
 /// A line of an Azure hub's bulk export, for a device provisioned with the group key `OLD`.
-pub fn provisioned(id: &str, site: &str) -> Value {
+fn provisioned(id: &str, site: &str) -> Value {
     with_keys(id, site, &derived(&OLD, id), &derived(&OLD, id))
 }
 
 /// The group credential that covers the devices built by [`provisioned`].
-pub fn old_group() -> Value {
+fn old_group() -> Value {
     json!({ "ids": "f-*", "key": STANDARD.encode(OLD) })
 }
 

@@ -74,15 +74,10 @@ impl Node {
     }
 
     fn start_at(dir: &Path, host: String, more: &[&str]) -> Self {
-        Self::start_program(program(), dir, host, more)
-    }
-
-    /// Like [`Self::start_at`], for any build of `twind`.
-    fn start_program(program: &Path, dir: &Path, host: String, more: &[&str]) -> Self {
         let addr = format!("{host}:8883");
         let name = name_of(&host);
         let flags = [more, &["--mqtt", &addr, "--tls-name", &host, "--tls-name", &name]].concat();
-        let twind = Twind::start_program(program, dir, &free_local().to_string(), &flags, Stdio::null());
+        let twind = Twind::start_program(program(), dir, &free_local().to_string(), &flags, Stdio::null());
         Self { twind, host, dir: dir.to_owned() }
     }
 

@@ -213,16 +213,3 @@ fn message_list_is_split_and_a_report_token_reaches_only_its_route_and_site() {
     let steer = format!("Bearer {}", token(&node, "office", "steer", None));
     assert_eq!(post(&node, &steer, "templates/fridge/messages", &body).0, 403);
 }
-
-#[test]
-fn a_new_cluster_gets_coverage_with_its_first_alarm_rule() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    let coverage = || node.twind.request("GET", "coverage", None).1;
-    let rule =
-        |name: &str, rule: Value| assert_eq!(node.twind.request("PUT", &format!("rules/{name}"), Some(rule)).0, 201);
-    rule("fan", json!({"when": "properties.reported.temperature > 8", "desired": {"fan": true}}));
-    assert_eq!(coverage(), json!({"enabled": false, "explicit": false, "limits": false}));
-    rule("warm", json!({"when": "properties.reported.temperature > 8", "alarm": {}}));
-    assert_eq!(coverage(), json!({"enabled": true, "explicit": true, "limits": true}));
-}

@@ -246,15 +246,4 @@ impl StoredDefinition {
             .descriptions()
             .any(|(name, members)| is_watched(members) && self.descriptions().any(|(own, _)| own == name))
     }
-
-    /// Does the definition use a member that needs the cluster feature `limits`?
-    pub fn needs_limits(&self) -> bool {
-        let has_schedule = |step: &Value| step.as_object().is_some_and(|step| step.contains_key("during"));
-        let steps = self.body.as_object().and_then(|body| body.get("steps"));
-
-        self.descriptions().any(|(_, members)| members.contains_key("watch") || members.contains_key("maxAge"))
-            || matches!(steps, Some(Value::Array(steps)) if steps.iter().any(has_schedule))
-            || self.has_member("pages")
-            || self.has_member("watchedOnly")
-    }
 }

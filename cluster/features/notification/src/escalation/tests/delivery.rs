@@ -28,8 +28,8 @@ impl World {
         self
     }
 
-    /// Removes from the stored row the fields that an earlier release does not know.
-    fn rewrite_by_earlier_release(&mut self) -> &mut Self {
+    /// Removes the receipts and waits from the stored row.
+    fn store_without_receipts(&mut self) -> &mut Self {
         let row = self.row.take().unwrap();
         let ladders: Vec<_> =
             row.ladders.iter().map(|own| (own.policy, own.revision, own.since, own.fired_ms)).collect();
@@ -116,13 +116,13 @@ fn an_alarm_that_ends_undelivered_still_falls_back() {
 }
 
 #[test]
-fn steps_of_an_earlier_release_count_as_accepted_unless_they_are_still_queued() {
+fn steps_without_receipts_count_as_accepted_unless_they_are_still_queued() {
     for new in [World::by_mail, World::by_sink] {
         let mut world = new();
         world.raise().until(1).log.clear();
-        world.rewrite_by_earlier_release().until(60).told(&[]).undelivered_since(&[]);
+        world.store_without_receipts().until(60).told(&[]).undelivered_since(&[]);
 
         let mut world = World { is_mail_down: true, is_sink_down: true, ..new() };
-        world.raise().until(1).rewrite_by_earlier_release().until(60).undelivered_since(&[1]);
+        world.raise().until(1).store_without_receipts().until(60).undelivered_since(&[1]);
     }
 }

@@ -33,8 +33,7 @@ const READ_PART: &str = "move-read";
 /// was deleted.
 const DELETE_PART: &str = "move-delete";
 
-/// The header with which a node requests the field [`MovableTwin::held`]. The field is opt-in because earlier releases
-/// cannot decode it.
+/// A node of 0.4.0 sends the field [`MovableTwin::held`] only if the request has this header.
 const HELD_HEADER: &str = "twinmesh-part-held";
 
 record! {
@@ -58,12 +57,8 @@ impl ClusterStore<'_> {
         let body = match (part, precondition(self.request)?) {
             (READ_PART, _) => {
                 let (twin, has_credentials) = self.read_with_credentials(twin).await?;
-                if self.request.headers().contains_key(HELD_HEADER) {
-                    let held = twin.iter().flat_map(|twin| twin.held.clone()).collect();
-                    encode(&MovableTwin { twin, has_credentials, held })
-                } else {
-                    encode(&(twin.map(|twin| Snapshot { desired: twin.released_desired(), ..twin }), has_credentials))
-                }
+                let held = twin.iter().flat_map(|twin| twin.held.clone()).collect();
+                encode(&MovableTwin { twin, has_credentials, held })
             }
             (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
                 encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)

@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
     pub(super) desired: Members,
     pub(super) status_reason: String,
     /// The desired properties whose values an active rule currently sets. Sent between nodes separately from the
-    /// snapshot, because earlier releases refuse unknown fields.
+    /// snapshot.
     #[serde(skip)]
     pub(super) held: Vec<HeldValue>,
     /// The values that templates would give the twin if its device created it now.

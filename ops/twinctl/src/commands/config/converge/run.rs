@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use twin_api::automation::Coverage;
 use twin_client::{ApiPath, Method, Request};
 use twin_core::ids::TwinId;
 
@@ -76,10 +75,7 @@ fn visit_all<'a>(client: &Client, mut survey: Survey<'a>) -> Result<Survey<'a>, 
 /// Reports a changed calibration offset as a loss of coverage if a rule has an open alarm on the twin: the new offset
 /// could clear the alarm although the actual temperature is unchanged.
 fn note_ending_alarms(client: &Client, found: &mut Findings) -> Result<(), CommandError> {
-    let has_limits = || {
-        client.get(ApiPath::new("coverage")).and_then(|state| state.read::<Coverage>()).is_ok_and(|state| state.limits)
-    };
-    if found.recalibrated.is_empty() || !has_limits() {
+    if found.recalibrated.is_empty() {
         return Ok(());
     }
 

@@ -1,4 +1,4 @@
-//! Converts state files of earlier releases, which have no page checksums, by copying them once.
+//! Converts state files without page checksums, by copying them once.
 
 use std::io;
 

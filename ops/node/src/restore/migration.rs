@@ -1,5 +1,5 @@
-//! Checks that each restored twin has all its rows. A multi-cell backup from an earlier release may hold only some rows
-//! of a twin that moved during the backup.
+//! Checks that each restored twin has all its rows. A multi-cell backup that was taken without pausing transfers may
+//! hold only some rows of a twin that moved during the backup.
 
 use std::collections::BTreeSet;
 

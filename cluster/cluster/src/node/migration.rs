@@ -1,4 +1,4 @@
-//! Migrates data written by commit 9180401 or earlier, in which the directory was a separate Raft group, number 0. That
+//! Migrates state format 3, in which the directory is a separate Raft group, number 0. That
 //! group's rows are copied into the first cell's group at the first start.
 //!
 //! - Both groups must have a leader before the copy: after a crash, the directory's last changes exist only in its log.
@@ -25,6 +25,10 @@ use crate::registry::directory::CellDirectory;
 
 /// Rows read per page.
 const PAGE_ROWS: usize = 512;
+
+pub(super) fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
+    storage.drop_group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))
+}
 
 /// Copies the old directory group's rows into the first cell. Does nothing if the storage has no such group, or the
 /// copy is already complete.
@@ -99,6 +103,6 @@ async fn copy(old: &GroupReader, directory: &CellDirectory) -> Result<(), Refusa
         directory.cache_lineage();
     }
 
-    tracing::info!(rows, "migrated cluster metadata from an earlier release's storage layout");
+    tracing::info!(rows, "migrated cluster metadata from state format 3");
     Ok(())
 }
