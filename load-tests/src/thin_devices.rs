@@ -86,7 +86,6 @@ pub(crate) async fn serve(
         tokio::select! {
             frame = down.next() => {
                 let deltas = match frame?.context("the node finished the control stream")? {
-                    Frame::Desired(desired) => vec![desired],
                     Frame::DesiredMany(many) => many.items,
                     other => bail!("the node sent a {}", other.kind_name()),
                 };

@@ -52,7 +52,7 @@ async fn watch_definitions(agent: &Agent) {
                 }
                 known = revisions;
             }
-            // The box is offline, or the node is of an earlier release. The periodic sync still runs.
+            // The request failed, for example because the box is offline. The periodic sync still runs.
             _ => sleep_until(Instant::now() + WATCH_RETRY).await,
         }
     }

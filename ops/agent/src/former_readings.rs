@@ -29,11 +29,6 @@ pub(crate) async fn run(agent: Arc<Agent>) {
         for id in devices {
             if let Err(error) = forward(&agent, &id, &mut departures).await {
                 tracing::debug!(twin = %id, %error, "failed to send the readings of a device that has left the site");
-                // Stop if the first request for a device failed: a node of an earlier release would refuse the requests
-                // for all other devices too.
-                if !departures.contains_key(&id) {
-                    break;
-                }
             }
         }
     }

@@ -64,8 +64,7 @@ pub(crate) const MONITORED_PASS_EVERY_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which the box asks the cell for new site settings, tokens and rules, and for the assignments of a page
 /// of its twins.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(60);
-/// Delay before retrying a failed request for changed definitions. A node of an earlier release refuses every such
-/// request.
+/// Delay before retrying a failed request for changed definitions.
 pub(crate) const WATCH_RETRY: Duration = Duration::from_secs(2);
 /// Interval at which the box asks for deleted twins. 500 boxes cost a node 250 requests a second, which it answers from
 /// memory.
@@ -191,7 +190,7 @@ pub(crate) const MODBUS_SETTLE: Duration = Duration::from_millis(100);
 pub(crate) const MODBUS_JITTER: Duration = Duration::from_millis(30);
 /// Maximum amount of unprocessed input kept per bus: eight frames of the maximum size.
 pub(crate) const MODBUS_INPUT_BYTES_MAX: usize = 2080;
-/// Interval at which unchanged values are reported again, for series, sinks and nodes of earlier releases.
+/// Interval at which unchanged values are reported again, for series and sinks.
 pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
 
 /// Maximum size of a PEM file of certificates, large enough for a system's CA bundle.

@@ -6,13 +6,11 @@
 
 use std::sync::Arc;
 
-use futures_util::future::Either;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::limits::SYNC_TWINS_MAX;
 use twin_automation::store::{MonitoredValues, box_request};
 use twin_backoff::Backoff;
-use twin_core::refusal::Refusal;
-use twin_gateway::{GetError, TwinId, TwinLink};
+use twin_gateway::{TwinId, TwinLink};
 
 use crate::agent::Agent;
 use crate::cell_link::ask;
@@ -40,7 +38,7 @@ pub(crate) async fn run(agent: Arc<Agent>) {
         } else if let Err(error) = follow(&agent, &page).await {
             tracing::debug!(%error, "failed to ask the node which values are monitored");
             let mut twins = agent.twins.lock();
-            for id in page.iter().filter(|_| !is_unsupported(&error)) {
+            for id in &page {
                 if let Some(twin) = twins.by_id.get_mut(id) {
                     twin.is_monitoring_known = false;
                 }
@@ -65,31 +63,15 @@ fn take_page(agent: &Agent) -> Vec<TwinId> {
     page
 }
 
-/// Returns whether the error means that the node's release does not support the request.
-fn is_unsupported(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(GetError::Refused(Refusal::Invalid { .. })))
-}
-
 async fn follow(agent: &Agent, page: &[TwinId]) -> anyhow::Result<()> {
-    let response = match ask(agent, box_request::MonitoredValues(page.to_vec())).await {
-        Err(error) if is_unsupported(&error) => Either::Right(ask(agent, box_request::Monitored(page.to_vec())).await?),
-        response => Either::Left(response?),
-    };
+    let (distinct, indexes) = ask(agent, box_request::MonitoredValues(page.to_vec())).await?;
 
     let mut twins = agent.twins.lock();
     for (at, id) in page.iter().enumerate() {
         let Some(twin) = twins.by_id.get_mut(id) else { continue };
-        let (is_monitored, values) = match &response {
-            Either::Left((distinct, indexes)) => {
-                let Some(values) = indexes.get(at).and_then(|index| distinct.get((*index)?)) else { continue };
-                let values = own_values(twin, values);
-                (!values.paths.is_empty(), values)
-            }
-            Either::Right(answers) => match answers.get(at) {
-                Some(Some(is_monitored)) => (*is_monitored, MonitoredValues::default()),
-                _ => continue,
-            },
-        };
+        let Some(values) = indexes.get(at).and_then(|index| distinct.get((*index)?)) else { continue };
+        let values = own_values(twin, values);
+        let is_monitored = !values.paths.is_empty();
 
         let before = twin.tracking.as_ref().map_or_default(|tracking| tracking.monitored.clone());
         if twin.is_monitored == is_monitored && before == values {

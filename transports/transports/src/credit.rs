@@ -135,9 +135,8 @@ impl CreditGranter {
 /// The gateway's side of a stream's credit accounting.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CreditAllowance {
-    /// The total credit granted. `None` if the node does not use credit, and instead accepts each batch or responds
-    /// `busy`.
-    granted: Option<u64>,
+    /// The total credit granted.
+    granted: u64,
     sent: u64,
     /// Cost of the batches that were sent and are not yet answered.
     in_flight: u64,
@@ -145,33 +144,29 @@ pub struct CreditAllowance {
 
 impl CreditAllowance {
     /// Starts a new stream with the initial credit, which the `Welcome` frame granted.
-    pub fn new(granted: Option<u64>) -> Self {
+    pub fn new(granted: u64) -> Self {
         Self { granted, sent: 0, in_flight: 0 }
     }
 
     /// Raises the total to the node's grant, and ignores an older grant that arrives late. Returns whether the total
     /// rose.
     pub fn raise(&mut self, total: u64) -> bool {
-        let rose = self.granted.is_some_and(|granted| total > granted);
-        if rose {
-            self.granted = Some(total);
-        }
+        let rose = total > self.granted;
+        self.granted = self.granted.max(total);
         rose
     }
 
-    /// The remaining credit; `None` means unlimited.
-    pub fn left(&self) -> Option<u64> {
-        Some(self.granted?.saturating_sub(self.sent))
+    /// The remaining credit.
+    pub fn left(&self) -> u64 {
+        self.granted.saturating_sub(self.sent)
     }
 
     /// Returns whether a batch may be sent now. While batches are in flight, the remaining credit must be at least a
     /// quarter of their cost. Without this rule, each response would trigger a batch only as large as the small credit
     /// that the response granted, and batches would keep shrinking.
     pub fn may_send(&self) -> bool {
-        match self.left() {
-            None => true,
-            Some(left) => left > 0 && (self.in_flight == 0 || left >= self.in_flight / 4),
-        }
+        let left = self.left();
+        left > 0 && (self.in_flight == 0 || left >= self.in_flight / 4)
     }
 
     /// Counts a sent batch.
@@ -252,14 +247,6 @@ mod tests {
         assert_eq!(granter.grant(0, NOW + CREDIT_PROBE_AFTER), 100, "the time begins anew");
     }
 
-    #[test]
-    fn a_gateway_is_unlimited_if_the_node_does_not_use_credit() {
-        let mut allowance = CreditAllowance::new(None);
-        allowance.send(1 << 40);
-        assert!(allowance.may_send() && !allowance.raise(7));
-        assert_eq!(allowance.left(), None);
-    }
-
     /// A gateway in the model: both ends of its stream, and the data in flight between them.
     struct Pair {
         granter: CreditGranter,
@@ -287,7 +274,7 @@ mod tests {
             let first = NodeLoad { budget_bytes, fill_permille: 0 }.window_bytes(sessions);
             let mut pairs: Vec<Pair> = (0..gateways).map(|_| Pair {
                 granter: CreditGranter::new(first),
-                allowance: CreditAllowance::new(Some(first)),
+                allowance: CreditAllowance::new(first),
                 up: Vec::new(), at_node: Vec::new(), down: Vec::new(), waiting: 50,
             }).collect();
             let mut now = NOW;
@@ -298,7 +285,7 @@ mod tests {
                 match what {
                     0 if pair.waiting > 0 && pair.allowance.may_send() => {
                         // Like the gateway, fill the remaining credit, but send at least one message.
-                        let cost = size.min(pair.allowance.left().unwrap()).max(900);
+                        let cost = size.min(pair.allowance.left()).max(900);
                         pair.allowance.send(cost);
                         pair.up.push(cost);
                         pair.waiting -= 1;

@@ -103,7 +103,7 @@ pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
         boot: Boot::new(1),
         boot_nonce: [2; 16],
         agent: "by hand".into(),
-        desired_many: false,
+        desired_many: true,
         credit: false,
         by_certificate: false,
         lan: None,

@@ -83,7 +83,7 @@ pub enum GetError {
     /// Too many reads or feature requests are in progress.
     #[error("too many concurrent reads (the limit is {READINGS_MAX} twins); wait for some to complete")]
     Busy,
-    /// The node refused the request, or the gateway refused it locally as too large or unsupported by the node.
+    /// The node refused the request, or the gateway refused it locally as too large.
     #[error(transparent)]
     Refused(Refusal),
     /// The node did not respond in time.

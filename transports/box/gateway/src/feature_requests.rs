@@ -20,8 +20,7 @@ type Response = Result<Bytes, Refusal>;
 /// The requests of the current session.
 #[derive(Debug, Default)]
 pub(crate) struct FeatureRequests {
-    /// Whether the node supports feature requests; `None` if there is no session.
-    is_supported: Option<bool>,
+    is_connected: bool,
     /// Incremented when a session begins or ends.
     session: u64,
     last: u64,
@@ -30,9 +29,9 @@ pub(crate) struct FeatureRequests {
 }
 
 impl FeatureRequests {
-    /// Records the start of a session, or its end if `is_supported` is `None`. Pending requests fail.
-    pub(crate) fn session_changed(&mut self, is_supported: Option<bool>) {
-        *self = Self { is_supported, session: self.session + 1, last: self.last, ..Self::default() };
+    /// Records the start or the end of a session. Pending requests fail.
+    pub(crate) fn session_changed(&mut self, is_connected: bool) {
+        *self = Self { is_connected, session: self.session + 1, last: self.last, ..Self::default() };
     }
 
     pub(crate) fn session(&self) -> u64 {
@@ -51,13 +50,12 @@ impl FeatureRequests {
     }
 
     fn add(&mut self, feature: &str, body: Bytes) -> Result<oneshot::Receiver<Response>, GetError> {
-        let invalid = |message: String| Err(GetError::Refused(Refusal::Invalid { message }));
-        if !self.is_supported.ok_or(GetError::NotConnected)? {
-            return invalid("the node's release does not support gateway extensions, such as content downloads and local edits: upgrade \
-                the node".to_owned());
+        if !self.is_connected {
+            return Err(GetError::NotConnected);
         }
         if feature.len() + body.len() > FEATURE_REQUEST_BYTES_MAX {
-            return invalid(format!("the request to the node exceeds the limit of {FEATURE_REQUEST_BYTES_MAX} bytes"));
+            let message = format!("the request to the node exceeds the limit of {FEATURE_REQUEST_BYTES_MAX} bytes");
+            return Err(GetError::Refused(Refusal::Invalid { message }));
         }
         self.waiting.retain(|_, sender| !sender.is_closed());
         self.unsent.retain(|unsent| self.waiting.contains_key(&unsent.request));

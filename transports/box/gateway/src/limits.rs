@@ -403,12 +403,6 @@ pub const PLAUSIBLE_TIME_MS_MIN: i64 = 1_577_836_800_000;
 /// How far an application-supplied measurement time may be in the future, in milliseconds. Covers a device's drifting
 /// clock, but not a wrong time zone.
 pub const GIVEN_TIME_AHEAD_MS_MAX: i64 = 5 * 60 * 1000;
-/// Formerly the precision of a queued report's age. Unused: every message has its own time.
-#[doc(hidden)]
-pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
-/// Formerly the maximum number of recorded append times. Unused.
-#[doc(hidden)]
-pub const AGE_NOTES_MAX: usize = 2048;
 /// Messages at least this old are sent with their age. Fresher messages omit it, and so carry no extra bytes.
 pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 

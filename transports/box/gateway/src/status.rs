@@ -65,7 +65,7 @@ pub struct Status {
     pub counters: Counters,
     /// Number of unacknowledged alarms in the outbox.
     pub backlog_alarms: u64,
-    /// The remaining flow-control credit; `None` if there is no session, or the node does not use credit.
+    /// The remaining flow-control credit; `None` if there is no session.
     pub credit: Option<CreditLeft>,
     /// Devices that have waited for the node for more than five seconds despite an open session. Lists at most the 16
     /// that have waited longest.

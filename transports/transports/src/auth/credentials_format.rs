@@ -14,8 +14,7 @@ use crate::tls::client_config;
 
 /// Format version of a file that holds a secret.
 pub(super) const FORMAT_VERSION: u32 = 1;
-/// Format version of a file that names a certificate's files. The higher number makes a release that supports only
-/// secrets refuse the file.
+/// Format version of a file that names a certificate's files.
 pub(super) const FORMAT_VERSION_CERTIFICATE: u32 = 2;
 
 /// The format of a credentials file: with a secret, or with the names of a certificate's files.

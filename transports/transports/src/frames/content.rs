@@ -5,8 +5,6 @@
 //! Content delivery uses feature requests because they need no new frame or stream class, and work over TCP and through
 //! proxies. Pieces of a content therefore share the control stream with desired changes. The gateway limits the number
 //! of pieces in flight, which bounds the delay of desired changes and keeps the queue in the site's router short.
-//!
-//! Nodes of earlier releases refuse these requests, and the gateway keeps retrying.
 
 use std::net::SocketAddr;
 

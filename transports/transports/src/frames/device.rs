@@ -76,7 +76,6 @@ record! {
 record! {
     /// Node to gateway: these devices are now served by other gateways. Sent immediately when another gateway takes
     /// over a device, and after the response to an attach that failed because another gateway serves the device.
-    /// Gateways of earlier releases skip the frame, and learn of the takeover when their next message is refused.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Roamed {
         /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
@@ -120,14 +119,14 @@ record! {
 }
 
 record! {
-    /// Node to gateway: `desired` of a device changed. The gateway applies the change only if it has version `from`, or
-    /// `snapshot` is set. It refuses the change if it has already seen a higher `owner`. Confirmed by
-    /// [`DesiredReceived`].
+    /// An item of [`DesiredMany`]: a change of a device's `desired`. The gateway applies the change only if it has
+    /// version `from`, or `snapshot` is set. It refuses the change if it has already seen a higher `owner`. Confirmed
+    /// by [`DesiredReceived`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct Desired {
         /// The device.
         pub twin: TwinId,
-        /// The site epoch, lineage and term of the leader that sent this frame, by which the gateway detects a stale
+        /// The site epoch, lineage and term of the leader that sent this change, by which the gateway detects a stale
         /// leader.
         pub owner: OwnerOrder,
         /// The version that the gateway must already have.
@@ -142,8 +141,7 @@ record! {
 }
 
 record! {
-    /// Node to gateway: several [`Desired`] in one frame, to be handled in order like separate frames. Sent only to a
-    /// gateway whose hello sets `desired_many`.
+    /// Node to gateway: changes of `desired`, to be handled in order.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DesiredMany {
         /// The items, at most [`crate::limits::DESIRED_ITEMS_MAX`].
@@ -162,8 +160,7 @@ record! {
 
 record! {
     /// Node to gateway: call a method of a device. Sent at most once, and not always in the order of the call numbers.
-    /// The gateway ignores a call whose number it has already seen. A gateway of an earlier release also ignores all
-    /// numbers below the highest that it has seen.
+    /// The gateway ignores a call whose number it has already seen.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Call {
         /// The device.

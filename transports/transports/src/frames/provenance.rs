@@ -3,12 +3,11 @@
 //!
 //! | element | content |
 //! |---|---|
-//! | age | the age in milliseconds, up to 2^32 - 1. Nodes of earlier releases read only this element, and only for reports |
+//! | age | the age in milliseconds, up to 2^32 - 1 |
 //! | flags | bit 0: the age is approximate; bits 1 to 7: the origin's code |
 //! | excess | the part of the age that exceeds 2^32 - 1 ms (49 days) |
 //!
-//! A message carries its age once it has waited in its gateway for 2 s. A node of an earlier release sends no time in
-//! its `Welcome`, and the gateway then relies on its own wall clock.
+//! A message carries its age once it has waited in its gateway for 2 s.
 
 use twin_core::provenance::{Provenance, ReportOrigin};
 

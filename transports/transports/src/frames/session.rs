@@ -21,7 +21,7 @@ pub enum StreamClass {
     Telemetry,
     /// Requests to read twins, and their responses.
     Readings,
-    /// Sequence-numbered alarms. Allowed only if the [`Welcome`] says that the node accepts alarms.
+    /// Sequence-numbered alarms.
     Alarms,
     /// The relayed link of another gateway of the site, which uses this gateway as its proxy. Allowed only for a
     /// gateway that has received an [`Uplink`](super::uplink::Uplink).
@@ -61,9 +61,10 @@ record! {
         pub boot_nonce: [u8; 16],
         /// Human-readable name and version of the gateway's software. At most 128 bytes.
         pub agent: String = String::new(),
-        /// Whether the gateway accepts [`DesiredMany`](super::device::DesiredMany) frames.
+        /// Always `true`: a 0.4.0 node sends [`DesiredMany`](super::device::DesiredMany) frames only if this is set.
         pub desired_many: bool = false,
-        /// Whether the gateway supports flow control by credit, see [`crate::credit`].
+        /// Whether the gateway uses flow control by credit, see [`crate::credit`]. The SDK always does; the benchmarks'
+        /// raw sessions do not.
         pub credit: bool = false,
         /// Whether the gateway authenticates with its TLS certificate. If so, the node sends the welcome without a
         /// challenge.
@@ -109,23 +110,24 @@ record! {
         pub heartbeat_ms: u32,
         /// Maximum frame size, in bytes.
         pub frame_bytes_max: u32,
-        /// The node accepts [`StreamClass::Alarms`].
+        /// Always `true`: a 0.4.0 gateway opens [`StreamClass::Alarms`] only if this is set.
         pub alarms: bool = false,
-        /// The initial credit of each stream; `None` if credit is not used and the gateway may send freely.
+        /// The initial credit of each stream; `None` if the [`Hello`] did not ask for credit.
         pub credit: Option<FirstCredit> = None,
         /// The `host:port` addresses at which gateways reach the cluster's nodes. Empty if the node advertises no
         /// addresses.
         pub nodes: Vec<String> = Vec::new(),
-        /// Whether the node supports [`FeatureRequest`](super::feature::FeatureRequest) frames.
+        /// Always `true`: a 0.4.0 gateway sends a [`FeatureRequest`](super::feature::FeatureRequest) only if this is
+        /// set.
         pub feature_requests: bool = false,
         /// The node's wall-clock time, which the gateway uses to timestamp messages from its earlier boots.
         pub time: Option<WallTime> = None,
-        /// The node supports late readings. Nodes of earlier releases would apply them as current values.
+        /// Always `true`: a 0.4.0 gateway sends late readings only if this is set.
         pub history: bool = false,
         /// The period in milliseconds over which this node's gateways should spread their connection attempts, if they
         /// all have to reconnect.
         pub spread_ms: u32 = 0,
-        /// Whether the node supports [`AttachQuota`](super::device::AttachQuota) frames.
+        /// Always `true`: a 0.4.0 gateway asks for an [`AttachQuota`](super::device::AttachQuota) only if this is set.
         pub attach_quotas: bool = false,
     }
 }

@@ -1,7 +1,5 @@
 //! Surveys: a node asks a gateway for its round-trip times to other nodes, so that the site's twins can be placed in
 //! the nearest cell.
-//!
-//! A gateway of an earlier release skips the frame, and never answers.
 
 use twin_core::record;
 

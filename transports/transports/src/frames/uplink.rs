@@ -23,7 +23,7 @@ record! {
         pub neighbours: Vec<Neighbour> = Vec::new(),
         /// Whether all gateways in `neighbours` started recently, as after a power cut.
         pub all_young: bool = false,
-        /// The node accepts a [`Release`].
+        /// Always `true` from a node: a 0.4.0 gateway sends a [`Release`] only if this is set.
         pub takes_release: bool = false,
     }
 }
@@ -64,7 +64,7 @@ record! {
 
 record! {
     /// Gateway to node, on the control stream: the gateway supports uplink sharing, and subscribes to [`Uplink`]
-    /// frames. Sent when a session opens, and when `problem` changes. Nodes of earlier releases skip this frame.
+    /// frames. Sent when a session opens, and when `problem` changes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LanStatus {
         /// Why the gateway cannot share an uplink now, for operators.
@@ -79,8 +79,7 @@ record! {
     pub struct Claim {
         /// The uplink's current epoch as the claimant knows it. The node refuses a claim for any other epoch.
         pub epoch: u64,
-        /// How many neighbours can reach the claiming gateway. (A gateway of an earlier release instead counts the
-        /// neighbours that it can reach.)
+        /// How many neighbours can reach the claiming gateway.
         pub reached_by: u32,
         /// Whether the current holder fails to respond to the claiming gateway on the LAN, or reports that it has no
         /// link to the node.
@@ -126,7 +125,7 @@ record! {
         /// Asks the neighbour to be the requesting gateway's proxy. If the neighbour agrees, it relays the rest of the
         /// connection to the node.
         pub carry: bool,
-        /// The requesting gateway. `None` if it runs an earlier release, which does not send this field.
+        /// The requesting gateway. Without it, `ask_back` is ignored.
         pub from: Option<GatewayName> = None,
         /// Asks the neighbour to check, before it answers, whether it can reach the requesting gateway at the address
         /// that the node lists.
@@ -157,7 +156,7 @@ record! {
         /// increases, gateways that are still relayed on an older link move to the new link.
         pub link: u64 = 0,
         /// Whether the answering gateway could reach the requesting gateway, see `ask_back`. `None` if it did not
-        /// check; gateways of earlier releases never check.
+        /// check.
         pub reaches_asker: Option<bool> = None,
         /// Milliseconds until the neighbour sends its next heartbeat on its own link to the node. The gateways that it
         /// proxies send their heartbeats just before that time, so that all heartbeats share one packet.

@@ -15,7 +15,7 @@ use super::backend::{SessionBackend, VerifiedHello};
 use super::crediting::{expected_sessions, first_credit};
 use super::downlink::SessionDownlink;
 use super::enrolment::send_answer;
-use super::handshake::{GatewayFeatures, HandshakeError, ProofVerifier};
+use super::handshake::{HandshakeError, ProofVerifier};
 use super::options::ServerOptions;
 use super::outgoing::outgoing;
 use super::proxied::RelayedLinkAcceptor;
@@ -329,13 +329,12 @@ impl<B: SessionBackend> GatewayServer<B> {
         let (out, queue) = outgoing();
         let downlink = Arc::new(SessionDownlink::new(out, stats.clone()));
         let handshake = async {
-            let (hello, takes) =
+            let (hello, uses_credit) =
                 self.verifier.handshake(&*self.backend, &*self.options.entropy, link, &mut reader, &mut writer).await?;
-            downlink.takes(&takes);
             let by_certificate = matches!(hello.key, GatewayKey::Certificate(_));
             let carrying = (hello.lan.is_some() && link.carried_by().is_none())
                 .then(|| RelayedLinkAcceptor::new(link, &self.carried));
-            let (session, open) = self.open(hello, downlink.clone(), &takes, carrying).await?;
+            let (session, open) = self.open(hello, downlink.clone(), uses_credit, carrying).await?;
             Ok((session, open, by_certificate))
         };
         let opened = tokio::select! {
@@ -418,7 +417,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         &self,
         hello: VerifiedHello,
         downlink: Arc<SessionDownlink>,
-        takes: &GatewayFeatures,
+        uses_credit: bool,
         carrying: Option<RelayedLinkAcceptor>,
     ) -> Result<(Arc<ServerSession<B>>, SessionCloseGuard<B>), HandshakeError> {
         let gateway = hello.gateway.clone();
@@ -442,7 +441,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         };
 
         downlink.granted(&open.grant);
-        let first_credit = takes.credit.then(|| first_credit(&*open.backend, &self.handle.stats));
+        let first_credit = uses_credit.then(|| first_credit(&*open.backend, &self.handle.stats));
         let session = ServerSession {
             backend: open.backend.clone(),
             gateway,

@@ -16,9 +16,8 @@ use twin_core::op::Op;
 use crate::codec::pack;
 use crate::limits::{DELTA_BYTES_MAX, DELTAS_WAITING_BYTES, DESIRED_ITEMS_MAX, WRITE_BYTES};
 
-/// Wire code of the [`Desired`](crate::frames::device::Desired) frame kind; see [`Frame`](crate::codec::Frame).
-const DESIRED_KIND: u64 = 22;
-/// Wire code of the [`DesiredMany`](crate::frames::device::DesiredMany) frame kind.
+/// Wire code of the [`DesiredMany`](crate::frames::device::DesiredMany) frame kind; see
+/// [`Frame`](crate::codec::Frame).
 const DESIRED_MANY_KIND: u64 = 28;
 
 /// A borrowed delta: the fields of a [`Desired`](crate::frames::device::Desired).
@@ -38,20 +37,15 @@ pub(super) struct DeltaFrame {
     /// The deltas, each encoded as a `Desired`.
     items: BytesMut,
     count: usize,
-    is_many: bool,
 }
 
 impl DeltaFrame {
     /// Appends the frame's MessagePack encoding to `out`.
     pub(super) fn write(&self, out: &mut BytesMut) {
         pack::array(out, 2);
-        if self.is_many {
-            pack::uint(out, DESIRED_MANY_KIND);
-            pack::array(out, 1);
-            pack::array(out, self.count);
-        } else {
-            pack::uint(out, DESIRED_KIND);
-        }
+        pack::uint(out, DESIRED_MANY_KIND);
+        pack::array(out, 1);
+        pack::array(out, self.count);
         out.put_slice(&self.items);
     }
 }
@@ -61,8 +55,6 @@ impl DeltaFrame {
 pub(super) struct DeltaQueue {
     frames: VecDeque<DeltaFrame>,
     waiting_bytes: usize,
-    /// Whether the gateway accepts several deltas in one frame.
-    pub(super) is_many: bool,
 }
 
 impl DeltaQueue {
@@ -77,9 +69,8 @@ impl DeltaQueue {
 
     /// Appends a delta. Returns `false`, and appends nothing, if the delta exceeds [`DELTA_BYTES_MAX`].
     pub(super) fn push(&mut self, delta: &DesiredDeltaRef<'_>) -> bool {
-        let per_frame = if self.is_many { DESIRED_ITEMS_MAX } else { 1 };
-        if self.frames.back().is_none_or(|last| last.count >= per_frame || last.items.len() >= WRITE_BYTES) {
-            self.frames.push_back(DeltaFrame { is_many: self.is_many, ..DeltaFrame::default() });
+        if self.frames.back().is_none_or(|last| last.count >= DESIRED_ITEMS_MAX || last.items.len() >= WRITE_BYTES) {
+            self.frames.push_back(DeltaFrame::default());
         }
         let Some(frame) = self.frames.back_mut() else { return false };
         let before = frame.items.len();
@@ -143,7 +134,7 @@ mod tests {
 
     #[test]
     fn deltas_are_batched_into_few_frames_in_order() {
-        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
+        let mut deltas = DeltaQueue::default();
         let all: Vec<Desired> = (0..1000).map(desired).collect();
         assert!(all.iter().all(|one| push(&mut deltas, one)));
         let frames = frames(&mut deltas);
@@ -160,15 +151,8 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_without_desired_many_gets_one_delta_per_frame() {
-        let mut deltas = DeltaQueue::default();
-        assert!((0..3).all(|number| push(&mut deltas, &desired(number))));
-        assert_eq!(frames(&mut deltas), (0..3).map(|number| desired(number).into()).collect::<Vec<Frame>>());
-    }
-
-    #[test]
     fn an_oversized_delta_leaves_the_queue_unchanged() {
-        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
+        let mut deltas = DeltaQueue::default();
         let text = Value::String("x".repeat(DELTA_BYTES_MAX).into());
         let large = Desired { ops: vec![Op::Set { path: Path::from_keys(["x"]), value: text }], ..desired(1) };
         assert!(!push(&mut deltas, &large));
@@ -179,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_queue_is_bounded_by_bytes() {
-        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
+        let mut deltas = DeltaQueue::default();
         let mut number = 0;
         while deltas.has_room() {
             number += 1;

@@ -27,7 +27,6 @@ use super::collector::{AnswerCollector, AnswerSink};
 use super::delivered::{UnrecordedDeliveries, deliver};
 use super::deltas::{DeltaFrame, DeltaQueue, DesiredDeltaRef};
 use super::ending::SessionShutdown;
-use super::handshake::GatewayFeatures;
 use super::outgoing::OutgoingSender;
 use super::roamed::RoamedTwins;
 use super::serving::{next_node_after, reconnect_delay};
@@ -89,11 +88,6 @@ impl SessionDownlink {
             fetch_failed: Notify::new(),
             calls: Arc::new(Semaphore::new(CALLS_QUEUED_MAX)),
         }
-    }
-
-    /// Records the features that the gateway's release supports.
-    pub(super) fn takes(&self, takes: &GatewayFeatures) {
-        self.deltas.lock().is_many = takes.desired_many;
     }
 
     /// Records the session's number, and the leader's site epoch, lineage and term. Called once the session is open,

@@ -43,14 +43,6 @@ impl From<EntropyError> for HandshakeError {
     }
 }
 
-/// The features that the gateway's release supports, according to its hello.
-pub(super) struct GatewayFeatures {
-    /// The gateway accepts [`DesiredMany`](crate::frames::device::DesiredMany).
-    pub(super) desired_many: bool,
-    /// The gateway supports credit-based flow control; see [`crate::credit`].
-    pub(super) credit: bool,
-}
-
 /// Verifies the proofs with which gateways answer the handshake's challenge.
 pub(super) struct ProofVerifier {
     /// A dummy public key, checked for unknown gateways so that refusing them takes as long as refusing a known
@@ -64,7 +56,7 @@ impl ProofVerifier {
     }
 
     /// Reads the control stream's `Open` and the hello, then authenticates the gateway by challenge and proof, or by
-    /// its certificate.
+    /// its certificate. Also returns whether the gateway uses credit; see [`crate::credit`].
     pub(super) async fn handshake<B: SessionBackend>(
         &self,
         backend: &B,
@@ -72,7 +64,7 @@ impl ProofVerifier {
         link: &Link,
         reader: &mut FrameReader<RecvStream>,
         writer: &mut FrameWriter<SendStream>,
-    ) -> Result<(VerifiedHello, GatewayFeatures), HandshakeError> {
+    ) -> Result<(VerifiedHello, bool), HandshakeError> {
         match next(reader).await? {
             Frame::Open(Open { class: StreamClass::Control }) => {}
             Frame::Open(Open { class }) => {
@@ -119,7 +111,6 @@ impl ProofVerifier {
             (self.verify(backend, link, &gateway, &hello, &challenge, &proof).await?, None)
         };
 
-        let takes = GatewayFeatures { desired_many: hello.desired_many, credit: hello.credit };
         let verified = VerifiedHello {
             gateway,
             outbox: hello.outbox,
@@ -133,7 +124,7 @@ impl ProofVerifier {
             key,
             ends_at,
         };
-        Ok((verified, takes))
+        Ok((verified, hello.credit))
     }
 
     /// Verifies a proof, and returns the key that signed it.

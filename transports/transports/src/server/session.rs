@@ -36,7 +36,7 @@ pub(super) struct ServerSession<B: SessionBackend> {
     pub(super) views_waiting: Arc<QueuedViewBytes>,
     /// A node-wide semaphore with one permit for each idle device that may be attached concurrently.
     pub(super) attach_quotas: Arc<Semaphore>,
-    /// The credit that the welcome grants each stream; `None` if the gateway does not support credit.
+    /// The credit that the welcome grants each stream; `None` if the gateway does not use credit.
     pub(super) first_credit: Option<FirstCredit>,
     /// Accepts proxied links; `None` if this gateway cannot be a proxy.
     pub(super) carrying: Option<RelayedLinkAcceptor>,

@@ -99,7 +99,7 @@ struct UplinkStream {
     tables: InternReceiver,
     last_batch: Option<u64>,
     acks: mpsc::Sender<UplinkReply>,
-    /// `None` if the gateway does not support credit.
+    /// `None` if the gateway does not use credit.
     credit: Option<Arc<StreamCredit>>,
 }
 

@@ -73,7 +73,7 @@ async fn each_ack_carries_a_rising_credit_total() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_without_credit_support_is_not_limited() {
+async fn a_gateway_that_asks_for_no_credit_is_not_limited() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let credentials = server.gateway("store-1", "gw-1");

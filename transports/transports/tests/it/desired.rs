@@ -13,14 +13,14 @@ use twin_transports::frames::device::{Desired, DesiredReceived};
 use crate::backend::{Answering, owner};
 use crate::batches::twin;
 use crate::control::{attach, held, roamed_twin};
+use crate::desired_many::deltas;
 use crate::gateway::Gateway;
 use crate::server::TestServer;
 
+/// Receives a frame with exactly one delta.
 async fn desired(gateway: &mut Gateway) -> Desired {
-    match gateway.next().await {
-        Frame::Desired(desired) => desired,
-        other => panic!("not desired: {other:?}"),
-    }
+    let [delta] = deltas(gateway).await.try_into().unwrap();
+    delta
 }
 
 async fn attached(server: &TestServer, knows: u64) -> Gateway {
@@ -87,10 +87,11 @@ async fn under_a_storm_of_changes_the_gateway_ends_at_the_last_version_without_a
     });
     let mut known = Version::new(0);
     while known.get() < 20_000 {
-        let frame = desired(&mut gateway).await;
-        assert_eq!(frame.from, known, "each delta begins where the last one ended");
-        assert!(frame.to > known);
-        known = frame.to;
+        for delta in deltas(&mut gateway).await {
+            assert_eq!(delta.from, known, "each delta begins where the last one ended");
+            assert!(delta.to > known);
+            known = delta.to;
+        }
     }
     storm.join().unwrap();
     gateway.assert_no_frame().await;
@@ -156,6 +157,6 @@ async fn many_twins_are_fetched_with_bounded_concurrency_and_all_arrive() {
     server.backend.release();
     let mut seen = std::collections::HashSet::new();
     while seen.len() < 1000 {
-        assert!(seen.insert(desired(&mut gateway).await.twin), "once each");
+        assert!(deltas(&mut gateway).await.into_iter().all(|delta| seen.insert(delta.twin)), "once each");
     }
 }

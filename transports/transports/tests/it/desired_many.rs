@@ -18,16 +18,13 @@ use twin_transports::limits::{DELIVERED_INTERVAL, DELTA_BYTES_MAX, DESIRED_ITEMS
 use crate::backend::{Recorder, owner};
 use crate::batches::twin;
 use crate::control::attach;
-use crate::gateway::{Gateway, hello, next};
+use crate::gateway::{Gateway, next};
 use crate::server::TestServer;
 
-/// Opens a session that accepts `DesiredMany`, with `twins` attached twins whose `desired` is at `version`.
+/// Opens a session with `twins` attached twins whose `desired` is at `version`.
 async fn attached(server: &TestServer, twins: usize, version: u64) -> Gateway {
     let credentials = server.gateway("store-1", "gw-1");
-    let mut gateway = Gateway::connect(server, &credentials).await;
-    let mut hello = hello(&credentials);
-    hello.desired_many = true;
-    assert!(matches!(gateway.handshake(&credentials, &hello).await, Frame::Welcome(_)));
+    let (mut gateway, _) = Gateway::open(server, &credentials).await;
     server.backend.desired.lock().extend((0..twins).map(|index| (twin(index), version)));
     for (request, first) in (0..twins).step_by(250).enumerate() {
         gateway.writer.send(attach(request as u64, first..twins.min(first + 250), version)).await.unwrap();
@@ -47,7 +44,7 @@ fn fetches(backend: &Recorder) -> usize {
     backend.commands.lock().iter().filter(|(_, command, _)| matches!(command, TwinCommand::ReadDelta { .. })).count()
 }
 
-async fn deltas(gateway: &mut Gateway) -> Vec<Desired> {
+pub(crate) async fn deltas(gateway: &mut Gateway) -> Vec<Desired> {
     match gateway.next().await {
         Frame::DesiredMany(many) => {
             assert!((1..=DESIRED_ITEMS_MAX).contains(&many.items.len()));

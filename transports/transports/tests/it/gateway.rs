@@ -36,7 +36,7 @@ pub(crate) fn hello(credentials: &Credentials) -> Hello {
         boot: Boot::new(1),
         boot_nonce: [2; 16],
         agent: "test".into(),
-        desired_many: false,
+        desired_many: true,
         credit: false,
         by_certificate: false,
         lan: None,

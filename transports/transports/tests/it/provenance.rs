@@ -48,7 +48,7 @@ fn age_and_origin_round_trip_on_state_alarm_and_telemetry_streams() {
 }
 
 #[test]
-fn the_sixth_element_is_the_32_bit_age_that_earlier_releases_write_and_read() {
+fn the_sixth_element_is_the_32_bit_age_that_0_4_0_writes_and_reads() {
     let after_body = |age_ms| {
         let frame = frame(StreamClass::State, EMPTY_REPORT, Provenance { age_ms, ..Provenance::default() });
         let body = frame.windows(EMPTY_REPORT.len()).position(|bytes| bytes == EMPTY_REPORT).unwrap();

@@ -112,7 +112,7 @@ impl Gateway {
     /// gateway is offline are delivered later, with their original times. A flapping device stays offline until it has
     /// been reachable for a minute.
     ///
-    /// Declarations are kept in memory, so declare again after a restart. A node of an earlier release ignores them.
+    /// Declarations are kept in memory, so declare again after a restart.
     pub fn declare(&self, twin: &TwinId, availability: Availability) -> Result<(), ReportError> {
         let Availability { declared, lease, lapse_cause } = availability;
         self.change_declaration(twin, !declared.is_empty() || lease.is_some(), |tracker, now| {

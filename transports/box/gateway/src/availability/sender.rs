@@ -1,14 +1,10 @@
 //! Sends unconfirmed declarations to the node, as requests to its health feature.
-//!
-//! Sessions already negotiate feature requests, so no new frame type is needed. A node of an earlier release refuses
-//! the request, and the gateway then sends no declarations for the rest of the session.
 
 use std::sync::Arc;
 
 use twin_core::availability::{Declaration, DeclarationRequest, FEATURE_NAME};
 use twin_core::ids::TwinId;
 use twin_core::limits::DECLARATIONS_MAX;
-use twin_core::refusal::Refusal;
 use twin_transports::limits::FEATURE_REQUEST_BYTES_MAX;
 
 use crate::error::GetError;
@@ -17,8 +13,6 @@ use crate::shared::GatewayShared;
 
 /// Sends declarations to the node as they become due, until the gateway stops.
 pub(crate) async fn run(shared: Arc<GatewayShared>) {
-    // The number of the last session whose node did not support declarations.
-    let mut unsupported = None;
     let keep_sending = async {
         loop {
             if shared.availability.lock().is_empty() {
@@ -27,11 +21,8 @@ pub(crate) async fn run(shared: Arc<GatewayShared>) {
             let session = shared.feature_requests.lock().session();
             let due =
                 shared.availability.lock().due(session, |twin| shared.core.lock().link(twin), shared.clock.monotonic());
-            if unsupported != Some(session)
-                && let Err(GetError::Refused(Refusal::Invalid { message })) = send(&shared, session, due).await
-            {
-                tracing::warn!(message, "the node does not accept the availability of devices");
-                unsupported = Some(session);
+            if let Err(error) = send(&shared, session, due).await {
+                tracing::debug!(%error, "failed to send the availability of devices");
             }
             // The delay batches the changes of many devices, and limits how often all devices are scanned.
             tokio::time::sleep_until(tokio::time::Instant::now() + AVAILABILITY_TICK / 10).await;

@@ -41,8 +41,6 @@ pub(crate) struct MessageAges {
     /// The earliest gateway run in which a message loaded from the outbox was timestamped.
     earliest_run: Option<Boot>,
     ignored_times: u64,
-    /// Whether the node of the latest session supports late readings.
-    pub(crate) is_history_known: bool,
 }
 
 fn millis(duration: Duration) -> i64 {

@@ -19,8 +19,6 @@ use crate::stay::AttachState;
 /// The deferred attaches of one session.
 #[derive(Default)]
 pub(crate) struct DeferredAttaches {
-    /// Whether the session's node supports attach quotas.
-    pub(crate) is_supported: bool,
     /// The deferred devices. May also contain devices that are no longer deferred.
     queue: VecDeque<TwinIndex>,
     quota: QuotaState,
@@ -48,12 +46,10 @@ impl DeviceState {
 }
 
 impl GatewayCore {
-    /// At the start of a session, defers the device's attach if the device is idle and not monitored, and the node
-    /// grants quotas.
+    /// At the start of a session, defers the device's attach if the device is idle and not monitored.
     pub(super) fn defer_if_idle(&mut self, index: TwinIndex) {
         let twin = &mut self.twins[index as usize];
-        twin.attach_deferred =
-            self.deferred.is_supported && twin.may_defer_attach() && !self.monitored.contains_key(&twin.id);
+        twin.attach_deferred = twin.may_defer_attach() && !self.monitored.contains_key(&twin.id);
         if twin.attach_deferred {
             self.deferred.queue.push_back(index);
         }
@@ -81,7 +77,7 @@ impl GatewayCore {
     }
 
     pub(super) fn take_quota_request(&mut self) -> Option<AttachQuota> {
-        let DeferredAttaches { queue, quota, .. } = &mut self.deferred;
+        let DeferredAttaches { queue, quota } = &mut self.deferred;
         (*quota == QuotaState::None && !queue.is_empty()).then(|| {
             *quota = QuotaState::Requested;
             AttachQuota { devices: queue.len().min(ATTACH_ITEMS_MAX) as u32 }

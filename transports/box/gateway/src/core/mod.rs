@@ -95,10 +95,8 @@ pub(crate) struct CoreSettings {
 pub(crate) struct SessionState {
     pub(crate) number: u64,
     pub(crate) owner: OwnerOrder,
-    /// Whether the node supports alarms.
-    pub(crate) alarms: bool,
-    /// The initial flow-control credit of the session's streams, if the node uses credit.
-    pub(crate) credit: Option<FirstCredit>,
+    /// The initial flow-control credit of the session's streams.
+    pub(crate) credit: FirstCredit,
     /// Whether the session is relayed by another gateway.
     pub(crate) is_carried: bool,
 }

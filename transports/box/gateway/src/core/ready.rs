@@ -86,8 +86,7 @@ impl GatewayCore {
         if class == Class::State && twin.stays.link() != AttachState::Attached(next.stay) {
             return SendReadiness::No;
         }
-        let takes_alarms = self.session.is_some_and(|session| session.alarms);
-        if class == Class::Alarm && !(takes_alarms && twin.stays.accepts_alarms_of(next.stay)) {
+        if class == Class::Alarm && !twin.stays.accepts_alarms_of(next.stay) {
             return SendReadiness::No;
         }
         let durable = self.writes.durable();

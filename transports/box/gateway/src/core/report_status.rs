@@ -42,17 +42,14 @@ impl GatewayCore {
             flash_written_bytes: self.space.written_bytes(),
             flash_left_bytes: self.flash.left_bytes(),
             counters: self.counters,
-            credit: self.all_credit_left(),
+            credit: self.session.map(|_| self.credit_left()),
             backlog_alarms: self.twins.iter().map(|twin| twin.lanes[lane_of(Class::Alarm)].len() as u64).sum(),
         }
     }
 
-    fn all_credit_left(&self) -> Option<CreditLeft> {
-        Some(CreditLeft {
-            state_bytes: self.credit_left(Class::State)?,
-            event_bytes: self.credit_left(Class::Event)?,
-            alarm_bytes: self.credit_left(Class::Alarm)?,
-        })
+    fn credit_left(&self) -> CreditLeft {
+        let left = |class| self.credit[lane_of(class)].left();
+        CreditLeft { state_bytes: left(Class::State), event_bytes: left(Class::Event), alarm_bytes: left(Class::Alarm) }
     }
 
     pub(crate) fn next_heartbeat(&mut self, now: Duration) -> Heartbeat {

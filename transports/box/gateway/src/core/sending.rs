@@ -107,7 +107,7 @@ impl GatewayCore {
             }
             return None;
         }
-        let mut left = self.credit[lane].left().unwrap_or(u64::MAX);
+        let mut left = self.credit[lane].left();
         if left >= CREDIT_WINDOW_BYTES_MIN {
             // The credit shortage ends only when the node grants a normal-sized window. A smaller grant just probes
             // whether the node has capacity again.
@@ -303,11 +303,6 @@ impl GatewayCore {
         }
     }
 
-    /// The remaining credit of a class; `None` if there is no session, or the session has no flow control.
-    pub(crate) fn credit_left(&self, class: Class) -> Option<u64> {
-        self.session.and_then(|_| self.credit[lane_of(class)].left())
-    }
-
     /// Records a round-trip sample. Only the minimum is kept, because load on either side inflates samples.
     pub(crate) fn record_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = self.round_trip.min(round_trip);
@@ -376,9 +371,9 @@ impl GatewayCore {
         // Batch numbers restart on new streams, and no batch of the old streams is in flight.
         self.next_batch = [1; LANES];
         let first = |class| match class {
-            Class::State => session.credit.map(|credit| credit.state),
-            Class::Event => session.credit.map(|credit| credit.telemetry),
-            Class::Alarm => session.credit.map(|credit| credit.alarms),
+            Class::State => session.credit.state,
+            Class::Event => session.credit.telemetry,
+            Class::Alarm => session.credit.alarms,
         };
         for class in CLASSES {
             self.credit[lane_of(class)] = CreditAllowance::new(first(class));

@@ -68,8 +68,7 @@ pub(super) async fn reaches(lan: &Neighbourhood, gateway: &GatewayName) -> bool 
     asked.await.is_ok_and(|answer| answer.name == *gateway)
 }
 
-/// Counts the gateways that can reach this gateway, by asking each neighbour to connect back. A neighbour running an
-/// earlier release does not connect back, and is counted if it responds.
+/// Counts the gateways that can reach this gateway, by asking each neighbour to connect back.
 pub(super) async fn reached_by(shared: &GatewayShared, lan: &Neighbourhood) -> u32 {
     let question = NeighbourAsked { ask_back: true, ..lan.question() };
     let asked: FuturesUnordered<_> = lan

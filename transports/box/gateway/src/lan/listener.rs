@@ -119,8 +119,7 @@ async fn serve(
                     break (place, counted, asked.beats_along);
                 }
                 Err(RelayRefusal::Full) => {
-                    // Close the connection after responding, because a neighbour running an earlier release ignores
-                    // `is_full`.
+                    // Close the connection after responding, because the neighbour must find another proxy.
                     writer.send(NeighbourAnswer { is_full: true, ..answer }).await?;
                     return Ok(());
                 }

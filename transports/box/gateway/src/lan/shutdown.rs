@@ -14,8 +14,8 @@ impl Neighbourhood {
     pub(crate) async fn leave(&self, shared: &GatewayShared) {
         let mut released = None;
         self.change(|state| {
-            let Uplink { one, takes_release, holder, epoch, .. } = &state.uplink;
-            let holds = *one && *takes_release && holder.as_ref() == Some(&self.me) && state.carrier().is_some();
+            let Uplink { one, holder, epoch, .. } = &state.uplink;
+            let holds = *one && holder.as_ref() == Some(&self.me) && state.carrier().is_some();
             released = holds.then_some(*epoch);
             (state.is_leaving, state.released) = (true, released);
             true

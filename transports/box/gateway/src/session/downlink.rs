@@ -61,7 +61,6 @@ pub(crate) async fn downlink(
                     }
                     Frame::AttachQuota(quota) => core.quota_granted(quota),
                     Frame::AttachWanted(wanted) => wanted.twins.iter().for_each(|twin| core.bring_forward(twin, now)),
-                    Frame::Desired(desired) => core.desired(desired, now),
                     Frame::DesiredMany(many) => many.items.into_iter().for_each(|desired| core.desired(desired, now)),
                     Frame::Roamed(roamed) => core.roamed(roamed.items, now),
                     // Detach results need no handling: the gateway has stopped serving the device regardless of the

@@ -43,7 +43,7 @@ impl Drop for DisconnectGuard<'_> {
             core.disconnected();
         });
         self.0.readings.lock().disconnected();
-        self.0.feature_requests.lock().session_changed(None);
+        self.0.feature_requests.lock().session_changed(false);
     }
 }
 
@@ -58,18 +58,18 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     better: impl Future<Output = FreshLink>,
 ) -> SessionOutcome {
     let ControlStream { welcome, writer, reader } = opened;
+    let Some(credit) = welcome.credit else {
+        return SessionOutcome::Ended(SessionEnd::Failed("protocol error: the node's welcome grants no credit".into()));
+    };
     let session = SessionState {
         number: welcome.session,
         owner: welcome.owner,
-        alarms: welcome.alarms,
-        credit: welcome.credit,
+        credit,
         is_carried: shared.lan.as_ref().is_some_and(|lan| lan.through().is_some()),
     };
 
     let is_current = shared.with(|core, now| {
-        core.deferred.is_supported = welcome.attach_quotas;
         let is_current = core.connected(session, now);
-        core.ages.is_history_known = welcome.history;
         core.ages.read_clock(&*shared.clock, now);
         if let Some(time) = welcome.time.filter(|_| is_current) {
             core.ages.set_cluster_time(time, now);
@@ -91,7 +91,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     tracing::info!(session = welcome.session, "session open with the node");
     let _disconnect = DisconnectGuard(shared);
     shared.readings.lock().connected();
-    shared.feature_requests.lock().session_changed(Some(welcome.feature_requests));
+    shared.feature_requests.lock().session_changed(true);
     shared.readings_wake.notify_one();
 
     let due = OutstandingRequests::default();

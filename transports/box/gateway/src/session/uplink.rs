@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use twin_core::provenance::ReportOrigin;
 use twin_core::refusal::Refusal;
 use twin_core::trace::Span;
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
@@ -131,13 +130,6 @@ fn fill(shared: &GatewayShared, class: Class, batcher: &mut BatchEncoder, batch:
             give_up(shared, class, batch.batch, place, message, "the message is unreadable in the outbox");
             return Ok(());
         };
-
-        let is_late = matches!(message.provenance.origin, ReportOrigin::History | ReportOrigin::Redated);
-        if is_late && !shared.core.lock().ages.is_history_known {
-            let why = "the node would take a late reading for a current one; upgrade the node, and replay the message";
-            give_up(shared, class, batch.batch, place, message, why);
-            return Ok(());
-        }
 
         match push(shared, class, batcher, message, &body) {
             Ok(()) => {}

@@ -184,28 +184,6 @@ fn permanently_refused_alarm_becomes_a_dead_letter_and_blocks_nothing() {
     assert!(letters[0].body.as_ref().is_some_and(bad));
 }
 
-#[test]
-fn node_without_alarm_support_gets_only_other_messages() {
-    let mut bench = Bench::new(1 << 20, false);
-    let mut node = NaiveNode::default();
-    bench.report("a", "v", 1).unwrap();
-    bench.alarm("a", "door").unwrap();
-    let session = crate::core::SessionState {
-        number: 1,
-        owner: twin_core::numbers::OwnerOrder::default(),
-        alarms: false,
-        credit: None,
-        is_carried: false,
-    };
-    assert!(bench.core.connected(session, bench.now));
-    bench.attach(&mut node);
-    while bench.exchange(&mut node) {}
-    assert_eq!((bench.core.messages(), bench.core.status(bench.now).backlog_alarms), (1, 1));
-    bench.core.disconnected();
-    bench.drain(&mut node);
-    assert_eq!(names(&node), ["door"]);
-}
-
 #[derive(Clone, Debug)]
 enum Event {
     Report(usize),

@@ -75,11 +75,8 @@ fn session_with_a_stale_term_is_rejected() {
 
     let mut bench = Bench::new(1 << 20, true);
     let session = |term| SessionState {
-        number: 1,
         owner: OwnerOrder { term, ..OwnerOrder::default() },
-        alarms: true,
-        credit: None,
-        is_carried: false,
+        ..super::harness::session(u64::MAX)
     };
     assert!(bench.core.connected(session(2), bench.now));
     bench.core.disconnected();

@@ -1,18 +1,10 @@
 //! Tests of flow control: messages beyond the node's credit wait in the outbox until more credit is granted.
 
-use twin_core::numbers::OwnerOrder;
 use twin_transports::credit::cost;
-use twin_transports::frames::session::FirstCredit;
 use twin_transports::limits::{CREDIT_WINDOW_BYTES_MAX, MESSAGE_CREDIT_BYTES};
 
-use super::harness::{Bench, NaiveNode, TakenBatch};
-use crate::core::SessionState;
+use super::harness::{Bench, NaiveNode, TakenBatch, session};
 use crate::outbox::format::Class;
-
-fn session(state: u64) -> SessionState {
-    let credit = Some(FirstCredit { state, telemetry: state, alarms: 4096 });
-    SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false }
-}
 
 /// Charges a batch to the credit, as the stream's writer does.
 fn charge(bench: &mut Bench, class: Class, taken: &TakenBatch) -> u64 {
@@ -23,14 +15,13 @@ fn charge(bench: &mut Bench, class: Class, taken: &TakenBatch) -> u64 {
 }
 
 /// Returns the sizes of the batches that the gateway sends without any ack, given this initial credit.
-fn batches(credit: Option<u64>) -> Vec<usize> {
+fn batches(credit_bytes: u64) -> Vec<usize> {
     let mut bench = Bench::new(8 << 20, false);
     let mut node = NaiveNode::default();
     for n in 0..2300 {
         bench.report(&format!("twin-{}", n % 100), "v", n).unwrap();
     }
-    let session = credit.map_or(SessionState { credit: None, ..session(0) }, session);
-    assert!(bench.core.connected(session, bench.now));
+    assert!(bench.core.connected(session(credit_bytes), bench.now));
     bench.attach(&mut node);
     let mut sizes = Vec::new();
     while let Some(taken) = bench.take() {
@@ -42,15 +33,13 @@ fn batches(credit: Option<u64>) -> Vec<usize> {
 
 #[test]
 fn full_credit_window_does_not_limit_batches() {
-    let free = batches(None);
-    assert_eq!(free, [256; 8], "as many as may be under way");
-    assert_eq!(batches(Some(CREDIT_WINDOW_BYTES_MAX)), free);
+    assert_eq!(batches(CREDIT_WINDOW_BYTES_MAX), [256; 8], "as many as may be under way");
 }
 
 #[test]
 fn messages_beyond_the_credit_wait_for_more_credit() {
-    assert_eq!(batches(Some(1)), [1], "the first always goes");
-    let few = batches(Some(50 * MESSAGE_CREDIT_BYTES));
+    assert_eq!(batches(1), [1], "the first always goes");
+    let few = batches(50 * MESSAGE_CREDIT_BYTES);
     assert!(few.len() <= 2 && (40..=50).contains(&few.iter().sum::<usize>()), "{few:?}");
 
     let mut bench = Bench::new(8 << 20, false);
@@ -96,7 +85,7 @@ fn alarms_are_sent_when_state_credit_is_exhausted() {
     bench.alarm("a", "door").unwrap();
     assert!(bench.exchange_of(Class::Alarm, &mut node));
     assert_eq!(node.alarms.len(), 1);
-    // Credit is reset with the session, and a session without flow control needs none.
+    // Credit is reset with the session.
     bench.core.disconnected();
     assert_eq!(bench.core.status(bench.now).credit, None);
     bench.drain(&mut node);

@@ -33,7 +33,6 @@ fn only_idle_devices_defer_their_attach_until_the_node_grants_a_quota() {
     bench.report("queued", "v", 1).unwrap();
     bench.core.mark_declared(&id("polled"), now);
     bench.core.attach(&id("new"), now).unwrap();
-    bench.core.deferred.is_supported = true;
     bench.connect();
     assert_eq!(names(bench.core.take_attach(now)), ["queued", "polled", "new"]);
     let quota = AttachQuota { devices: 5 };
@@ -51,14 +50,4 @@ fn only_idle_devices_defer_their_attach_until_the_node_grants_a_quota() {
     bench.core.quota_granted(quota);
     assert_eq!(names(bench.core.take_background_attach(now)), ["idle"]);
     assert_eq!(bench.core.take_quota_request(), None);
-}
-
-#[test]
-fn a_node_without_quotas_gets_all_attaches_at_once() {
-    let mut bench = disconnected_with(&["idle"]);
-    bench.core.deferred.is_supported = true;
-    bench.connect();
-    bench.core.disconnected();
-    bench.connect();
-    assert_eq!(names(bench.core.take_attach(bench.now)), ["idle"]);
 }

@@ -16,6 +16,7 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_transports::entropy::SystemEntropy;
+use twin_transports::frames::session::FirstCredit;
 
 use crate::core::admission::AppendError;
 use crate::core::append::{AppendedMessages, DurabilityPromises, MessageDrafts, MessageStamp};
@@ -179,10 +180,7 @@ impl Bench {
 
     pub(super) fn connect(&mut self) {
         if self.core.session.is_none() {
-            self.core.connected(
-                SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit: None, is_carried: false },
-                self.now,
-            );
+            self.core.connected(session(u64::MAX), self.now);
         }
     }
 
@@ -256,6 +254,12 @@ impl Bench {
         }
         false
     }
+}
+
+/// A session whose streams of state messages and events start with this credit.
+pub(super) fn session(credit_bytes: u64) -> SessionState {
+    let credit = FirstCredit { state: credit_bytes, telemetry: credit_bytes, alarms: u64::MAX };
+    SessionState { number: 1, owner: OwnerOrder::default(), credit, is_carried: false }
 }
 
 /// A model twin that enforces only the rules for `Stay` order and sequence numbers.

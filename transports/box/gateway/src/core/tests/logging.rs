@@ -82,8 +82,8 @@ fn waiting_device_has_a_reason_in_the_status_and_is_logged_once() {
         bench.core.next_heartbeat(bench.now);
         bench.core.status(bench.now).waiting.first().map_or_default(|waiting| waiting.why.clone())
     };
-    let credit = Some(FirstCredit { state: 1, telemetry: 1, alarms: 1 });
-    let session = SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false };
+    let credit = FirstCredit { state: 1, telemetry: 1, alarms: 1 };
+    let session = SessionState { number: 1, owner: OwnerOrder::default(), credit, is_carried: false };
     for n in 0..3 {
         bench.report("a", "v", n).unwrap();
     }
