@@ -24,7 +24,7 @@ const reference = ({ id, query }) => new URLSearchParams([...[...query].filter((
 
 /** A link that does not work leads through the sign-in, without its code. @param {Visit} visit @param {string} [note] */
 const byLink = (visit, note) => askByLink(reference(visit), visit.query.get('code') ?? '', note).catch(refusal => {
-  if (!['link-expired', 'nodes-too-old', 'route-not-found'].includes(refusal.code)) throw refusal;
+  if (refusal.code !== 'link-expired') throw refusal;
   location.replace(location.hash.replace(/([?&])code=[^&]*/g, '$1expired'));
   return null;
 });

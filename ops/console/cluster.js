@@ -24,8 +24,8 @@ const disks = {
 
 const loadPlacements = placementsOf(STORES_DRAWN_MAX), loadTotals = slowPart(() => 10_000, loadSummary);
 
-/** Reads a route that a node of an earlier release may lack, and without which the page is still useful. @param {string} address */
-const optional = address => get(address).catch(refusal => [404, 405, 503].includes(refusal.status) ? null : Promise.reject(refusal));
+/** Reads a route that may be unavailable, and without which the page is still useful. @param {string} address */
+const optional = address => get(address).catch(refusal => refusal.status === 503 ? null : Promise.reject(refusal));
 
 /** What the active node knows; without one, what this node does. */
 async function loadNodes() {

@@ -22,7 +22,7 @@ export async function loadLapses({ id, twins }) {
 
 /** The effects of a draft. The edit itself refuses an invalid one. @param {object} draft @returns {Promise<{ warnings: string[], losesCoverage?: boolean, losesReadings?: boolean }>} */
 export const effectsOf = draft => ask('POST', '/config:test', draft, PREVIEW_TIMEOUT_MS).catch(({ status, message }) =>
-  [400, 404].includes(status) ? { warnings: [] } : { warnings: [`The devices could not be checked: ${message}`], losesCoverage: true });
+  status === 400 ? { warnings: [] } : { warnings: [`The devices could not be checked: ${message}`], losesCoverage: true });
 
 /** Sends an edit whose effects the person has seen. One of a watch must say that. @param {string} method @param {string} address @param {unknown} [body] */
 export const askApproved = (method, address, body) => ask(method, address, body, PREVIEW_TIMEOUT_MS)

@@ -31,7 +31,7 @@ export const KINDS = {
 /** The cluster has one sign-in, whose address has no name. @param {string} collection @param {string} name */
 const addressOf = (collection, name) => collection === 'sign-in' ? '/sign-in' : path`/${collection}/${name}`;
 /** @param {string} collection @returns {Promise<Definition[]>} */
-export const loadAll = collection => get(`/${collection}`).then(found => found.items ?? [found], refusal => ['definition-not-found', 'route-not-found'].includes(refusal.code) ? [] : Promise.reject(refusal));
+export const loadAll = collection => get(`/${collection}`).then(found => found.items ?? [found], refusal => refusal.code === 'definition-not-found' ? [] : Promise.reject(refusal));
 
 /** The members that a definition was put with. @param {Definition} definition */
 export const members = ({ name, revision, cells, endpoint, paused, warnings, previous, ...rest }) =>

@@ -6,7 +6,7 @@ import { ageOfValues, connectionText, isOnline, offlineNotice, unknownValue } fr
 import { head } from './layout.js';
 import { isLive } from './live.js';
 import { loadMutes, muteButton, muteLines } from './mutes.js';
-import { Refusal, ask, get, getOr, isLimited, may, path } from './node.js';
+import { Refusal, ask, get, isLimited, may, path } from './node.js';
 import { criticalHeadline } from './open-alarms.js';
 import { enable, facts, folded, h, link, notice, say, section, setText, stacking, state, table, technical, to, when } from './parts.js';
 import { convergence, keys, plain, properties } from './progress.js';
@@ -31,8 +31,8 @@ const reasons = {
   rejected: 'The device rejected a value.',
 };
 
-/** The items of a list; none where the active node's release has no such list. @param {string} address */
-const items = address => getOr(address, { items: [] }).then(list => list.items);
+/** The items of a list. @param {string} address */
+const items = address => get(address).then(list => list.items);
 
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Device | null>} */
 export const device = {
@@ -44,10 +44,10 @@ export const device = {
   async load({ id, data }, heard) {
     const kept = (/** @type {string[]} */ ...kinds) => heard && !['created', ...kinds].some(kind => heard.has(kind)) ? data : null;
     try {
-      const [twin, { alarms }, history, openAlarms, series, reminders, behaviour, description, clearedAlarms] = await Promise.all([
-        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
+      const [twin, { alarms }, { history }, openAlarms, series, reminders, behaviour, description, clearedAlarms] = await Promise.all([
+        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags') ?? get(path`/twins/${id}/history`),
         kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`).then(latest => inPeriod(id, latest)), kept()?.reminders ?? items(path`/twins/${id}/reminders`),
-        get(path`/twins/${id}/behaviour`), kept('tags')?.description ?? getOr(path`/twins/${id}/description`, { properties: {}, alarmConditions: {} }),
+        get(path`/twins/${id}/behaviour`), kept('tags')?.description ?? get(path`/twins/${id}/description`),
         kept('alarm')?.clearedAlarms ?? items(path`/alarms?twin=${id}&state=cleared`), loadTitles(),
       ]);
       await loadDevices([id], twin.site);
@@ -115,7 +115,7 @@ function details(visit, data) {
       ])),
       data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
       section('Tags', Object.keys(tags).length ? facts([...properties(tags)].filter(([pointer]) => !pointer.startsWith('/lastApplied/')).map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
-    data.history && historySection(data.history),
+    historySection(data.history),
   ];
 }
 
@@ -186,16 +186,6 @@ function caller({ id }) {
 
 /** @typedef {import('./types.d.ts').HistoryEntry} HistoryEntry */
 /** @typedef {import('./types.d.ts').Child} Child */
-
-/** Asks for a device's history. Null where the active node is of a release without one. @param {string} id @returns {Promise<HistoryEntry[] | null>} */
-async function loadHistory(id) {
-  try {
-    return (await get(path`/twins/${id}/history`)).history;
-  } catch (refusal) {
-    if (refusal instanceof Refusal && refusal.status === 404) return null;
-    throw refusal;
-  }
-}
 
 /** @param {unknown} value */
 const isObject = value => value !== null && typeof value === 'object' && !Array.isArray(value);

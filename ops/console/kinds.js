@@ -3,7 +3,7 @@ import { propertyOf, sparkline } from './chart.js';
 import { deviceStatus, pager } from './device-list.js';
 import { setQuery, switcher } from './layout.js';
 import { hasLimit } from './limits.js';
-import { Refusal, ask, create, getOr, may, path } from './node.js';
+import { Refusal, ask, create, get, may, path } from './node.js';
 import { h, link, say, scrolling, section, stacking, table, to } from './parts.js';
 import { lastDay } from './series.js';
 import { forTwin, freshness, shownValue } from './values.js';
@@ -35,7 +35,7 @@ async function kept(visit, name, key, load) {
 /** The kinds of which the store has devices, those with a limit first. @param {Visit} visit @param {number | undefined} total The store's number of devices. @returns {Promise<DeviceKind[]>} */
 export const loadKinds = (visit, total) => kept(visit, 'kinds', total, async () => {
   const kinds = [];
-  for (const kind of (await getOr(path`/sites/${visit.id}/kinds`, { items: [] })).items) {
+  for (const kind of (await get(path`/sites/${visit.id}/kinds`)).items) {
     const { items: [row] } = await ask('POST', '/query', { query: `SELECT COUNT() AS devices FROM devices WHERE ${kind.condition}` });
     if (row?.devices) kinds.push({ ...kind, isLimited: Object.values(kind.properties).some(one => hasLimit(one) && one.unit?.startsWith('°')) });
   }

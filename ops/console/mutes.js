@@ -9,8 +9,8 @@ import { t } from './words.js';
 
 const durations = () => [['PT1H', t('1 hour')], ['PT4H', t('4 hours')], ['P1D', t('1 day')], ['P7D', t('7 days')]];
 
-/** None where the active node's release has no mutes. @param {string} site @returns {Promise<Mute[]>} */
-export const loadMutes = site => get(path`/sites/${site}/mutes`).then(list => list.items, refusal => refusal.code === 'route-not-found' ? [] : Promise.reject(refusal));
+/** @param {string} site @returns {Promise<Mute[]>} */
+export const loadMutes = site => get(path`/sites/${site}/mutes`).then(list => list.items);
 
 /** @param {string} site @param {string | null} device */
 const mutePath = (site, device) => path`/${device ? 'twins' : 'sites'}/${device ?? site}/mute`;

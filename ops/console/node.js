@@ -91,9 +91,6 @@ export async function observe(path, lastId, signal) {
 /** @param {string} path */
 export const get = path => ask('GET', path);
 
-/** Reads a route that the active node's release may lack. @param {string} path @param {unknown} missing */
-export const getOr = (path, missing) => get(path).catch(refusal => refusal.code === 'route-not-found' ? missing : Promise.reject(refusal));
-
 /** A PATCH that fails with 412 if the twin has changed since `etag`. @param {string} path @param {string} etag @param {unknown} body */
 export const patchIfMatch = (path, etag, body) => send('PATCH', `api/v1${path}`, { ...authentication(secret), 'If-Match': `"${etag}"` }, body);
 

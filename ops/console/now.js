@@ -42,7 +42,7 @@ export const now = {
     const [alarm] = alarms.items.toSorted(byUrgency), isFresh = data && begun - data.seriesAt < SERIES_KEPT_MS, series = new Map(data?.series);
     const loadSeries = (/** @type {Reading} */ { deviceId }) => lastDay(deviceId).then(all => series.set(deviceId, all.find(one => propertyOf(one) === property)), () => {});
     if (site) await Promise.all([loadDevices([alarm, ...mutes].map(one => one?.deviceId), site), ...isFresh ? [] : pageOf(readings, query).map(loadSeries)]);
-    const sites = summary.sites.filter((/** @type {Site} */ one) => site || isUsed(one) && one.problems?.[0]?.kind !== 'archived');
+    const sites = summary.sites.filter((/** @type {Site} */ one) => site || isUsed(one) && one.problems[0]?.kind !== 'archived');
     return {
       site, sites, at, properties, property, readings, alarm, mutes, series, seriesAt: isFresh ? data.seriesAt : begun, tookMs: Date.now() - begun,
       isPartial: isPartial || Boolean(summary.missingCells?.length), hasAllAlarms: alarms.isComplete,
@@ -74,10 +74,9 @@ function verdict({ readings, isPartial, hasAllAlarms, sites }) {
   return total ? t('All {count} within limits', { count: total }) : t('No device has a limit');
 }
 
-/** A store's problems, one of each kind. A node of an earlier release has no verdict. @param {Site} site */
-const problemsOf = ({ problems }) => problems?.filter(({ kind }, at) => kind !== problems[at - 1]?.kind)
-  .map(first => ({ ...first, count: problems.reduce((sum, { kind, count }) => sum + (kind === first.kind ? count : 0), 0) }))
-  ?? [/** @type {import('./types.d.ts').SiteProblem} */ ({ kind: '' })];
+/** A store's problems, one of each kind. @param {Site} site */
+const problemsOf = ({ problems }) => problems.filter(({ kind }, at) => kind !== problems[at - 1]?.kind)
+  .map(first => ({ ...first, count: problems.reduce((sum, { kind, count }) => sum + (kind === first.kind ? count : 0), 0) }));
 /** @param {Site} site */
 const statusOf = site => troubles(site)[0]?.status ?? 'healthy';
 /** @param {Site} site */

@@ -31,8 +31,6 @@ function linkForm() {
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     setText(result, await askSignIn('POST', 'link', { address: field.value, back: back() })
-      // During an upgrade, a leader of 0.2.0 refuses `back`.
-      .catch(refusal => refusal.status === 422 ? askSignIn('POST', 'link', { address: field.value }) : Promise.reject(refusal))
       .then(() => t('If this address has a role, a link is on its way. It works for 15 minutes.'), refusal => refusal.message));
   };
   return h('form', { class: 'question', onsubmit }, h('label', { for: 'address' }, t('E-mail address')), field, h('button', { class: 'main' }, t('Send me a link')), result);

@@ -9,7 +9,7 @@ import { chosenKind, kindSwitch, kindTable, loadKinds, loadSeries, unknownDevice
 import { card, head } from './layout.js';
 import { isLive } from './live.js';
 import { loadMutes, muteButton, muteLines } from './mutes.js';
-import { Refusal, ask, get, getOr, may, path } from './node.js';
+import { Refusal, ask, get, may, path } from './node.js';
 import { loadOpenAlarms } from './open-alarms.js';
 import { loadOverruledEdits, overruledEdits } from './overruled-edits.js';
 import { dialog, h, link, notice, technical, to, when } from './parts.js';
@@ -91,14 +91,14 @@ export const store = {
 async function load(visit) {
   const { id, query, data } = visit, filter = filters.get(query.get('only'));
   const [site, { at, sites: [summary] }, alarms, edits, transfers, mutes, { items: unknown }, surroundings] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`),
-    loadOpenAlarms(id), loadOverruledEdits(id), loadTransfers(id), loadMutes(id), getOr(path`/sites/${id}/unknown-devices`, { items: [] }), loadSurroundings(visit), loadTitles()]);
+    loadOpenAlarms(id), loadOverruledEdits(id), loadTransfers(id), loadMutes(id), get(path`/sites/${id}/unknown-devices`), loadSurroundings(visit), loadTitles()]);
   const [lapses, worstAlarm] = await Promise.all([loadLapses(summary), filter ? null : loadWorstAlarm(alarms)]);
 
   // A node runs only a few queries at once. Its clock says what is late, not the browser's.
   const boxes = filter ? [] : await loadBoxes(site, id), kinds = filter ? [] : await loadKinds(visit, summary.twins?.total), kind = chosenKind(kinds, query), now = Date.parse(at);
   const kept = data?.twins, isFresh = filter && kept?.readAt && Date.now() - kept.readAt < (kept.requests ?? 0) * KEPT_MS;
   const twins = isFresh ? kept : await loadPage(selection(id, filter, { kind, lapses, now }), query);
-  const [series] = await Promise.all([kind ? loadSeries(visit, twins.twins) : new Map(), loadDevices([...twins.twins, ...mutes, ...summary.problems ?? []].map(one => one.deviceId), id)]);
+  const [series] = await Promise.all([kind ? loadSeries(visit, twins.twins) : new Map(), loadDevices([...twins.twins, ...mutes, ...summary.problems].map(one => one.deviceId), id)]);
 
   return { site, summary, now, alarms, worstAlarm, boxes, edits, transfers, mutes, kinds, kind, series, unknown, lapses, surroundings, twins };
 }

@@ -91,8 +91,6 @@ export const byWeight = (a, b) => STATUSES.indexOf(a.status) - STATUSES.indexOf(
 
 /** The node's verdict on a store: its state if it has one, or else the worst trouble first. @param {SiteSummary} site @returns {Trouble[]} */
 export function troubles({ id, problems }) {
-  if (!problems) return [{ kind: 'unknown', status: 'warning', size: 0, says: 'The status is unknown.', todo: 'The node that serves the store runs an earlier release. Finish the upgrade.' }];
-
   const all = problems.map(found => {
     const { kind: problem, count: size, since, deviceId, severity, remedy } = found, isPlain = (current.language !== 'en' || problem === 'unwatched') && !may('operate');
     const kind = order.find(kind => kinds[kind].problem === problem) ?? 'unknown', { only, status = kind === 'alarm' && severity || 'warning' } = kinds[kind];

@@ -12,7 +12,7 @@ export type TwinCounts = {
 export type SiteProblem = { kind: string; count: number; since: string | null; deviceId: string | null; severity: string | null; message: string; remedy: string };
 export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
-  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; problems?: SiteProblem[]; gatewaysFound?: { name: string; title: string }[];
+  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; problems: SiteProblem[]; gatewaysFound?: { name: string; title: string }[];
 };
 export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[]; missingCells?: MissingCell[] };
 export type MissingCell = { name: string; sites: number };
@@ -83,7 +83,7 @@ export type Series = { name: string; path: string; step: string; keep?: string; 
 export type TwinBehaviour = { behaviour: string | null; state: unknown; turns: number; lastError: string | null; lastErrorAt: string | null };
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {
-  twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
+  twin: Twin; alarms: Alarm[]; history: HistoryEntry[]; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
   behaviour: TwinBehaviour; mutes: Mute[]; description: TwinDescription; clearedAlarms: AlarmOccurrence[];
 };
 export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean; absolute?: boolean; binding?: boolean; maxAge?: string; shownUnit?: string };

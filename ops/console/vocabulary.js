@@ -29,7 +29,7 @@ export function forgetVocabulary() {
 export async function loadVocabulary(site = '', language = current.language, timeoutMs = undefined) {
   const address = path`/vocabulary?site=${site}&language=${language}`;
   if (address !== loaded.address || Date.now() - loaded.at > KEPT_MS) {
-    const fresh = await ask('GET', address, undefined, timeoutMs).catch(refusal => refusal.code === 'route-not-found' ? EMPTY : Promise.reject(refusal));
+    const fresh = await ask('GET', address, undefined, timeoutMs);
     loaded = { address, at: Date.now(), vocabulary: fresh };
     for (const [id, own] of Object.entries(fresh.sites)) conventions.set(id, own);
   }

@@ -6,11 +6,11 @@
 //! the OpenAPI description. The feature also lifts `#[non_exhaustive]` from the types that `twin-client` re-exports, so
 //! that the node can build them.
 //!
-//! **Invariant:** a type reads the responses of earlier and later releases.
+//! **Invariant:** a type reads the responses of the previous release and of later ones.
 //!
 //! - Unknown members are ignored.
-//! - A member that an earlier release lacks has `#[serde(default)]`, or is an `Option` if readers must notice its
-//!   absence. `schema(required)` or `schema(value_type)` keeps it required in the description.
+//! - A new member has `#[serde(default)]`, or is an `Option` if readers must notice its absence.
+//!   `schema(required)` or `schema(value_type)` keeps it required in the description.
 //! - A member with a fixed set of values is a `String`, so that an unknown value can be shown. Its `schema(value_type)`
 //!   lists the known ones.
 #![expect(missing_docs, reason = "a comment on a member would change the OpenAPI description")]

@@ -61,17 +61,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
     command.keep.map_or(Ok(()), |keep| backup_retention::prune(&command.target, (&name, &taken.manifest), keep))
 }
 
-/// Confirms to the cluster that a backup is stored. Nodes of earlier releases lack this route, and count a backup as
-/// complete once they have sent it.
+/// Confirms to the cluster that a backup is stored.
 fn confirm(client: &Client, manifest: &BackupManifest) {
     let body = json!({ "lastBackupAt": manifest.created_at });
-    match client
-        .retrying_for(HANDOVER_RETRY_TIME)
-        .ask(Request::new(Method::PUT, ApiPath::new("backup")).json(body).repeatable())
-    {
-        Ok(_) => {}
-        Err(CommandError::Refused(problem)) if matches!(problem.status, 404 | 405) => {}
-        Err(error) => eprintln!("twinctl: the backup is stored, but the cluster may not count it: {error}"),
+    let request = Request::new(Method::PUT, ApiPath::new("backup")).json(body).repeatable();
+    if let Err(error) = client.retrying_for(HANDOVER_RETRY_TIME).ask(request) {
+        eprintln!("twinctl: the backup is stored, but the cluster may not count it: {error}");
     }
 }
 

@@ -72,13 +72,6 @@ pub(super) fn prune(
     (own_name, own): (&str, &BackupManifest),
     keep: NonZeroUsize,
 ) -> Result<(), CommandError> {
-    if own.cluster.is_none() {
-        eprintln!(
-            "twinctl: warning: nothing was removed, because the node's release does not name its cluster in a backup"
-        );
-        return Ok(());
-    }
-
     // Prune only backups with the same cluster, lineage and `keys` flag: a backup without keys cannot replace a backup
     // with keys.
     let is_alike =

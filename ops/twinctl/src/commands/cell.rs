@@ -24,7 +24,6 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
         }
         CellCommand::Add { name, near, within } => {
             let mut body = json!({ "name": name, "near": near });
-            // Nodes of earlier releases refuse `within`, even if it is null.
             if let Some(within) = within {
                 body["within"] = within.into();
             }

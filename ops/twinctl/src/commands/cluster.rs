@@ -40,7 +40,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ClusterComman
     }
 }
 
-/// Fetches the balancing status. Returns `None` on any failure, including a node of an earlier release.
+/// Fetches the balancing status. Returns `None` on any failure.
 pub(super) fn balance(client: &Client) -> Option<Balance> {
     serde_json::from_str(&client.inspect(ApiPath::new("cells:balance")).ok()?.body).ok()
 }
@@ -116,24 +116,11 @@ fn remove_nodes(client: &Client, names: &[String]) -> Result<(), CommandError> {
         ));
     }
 
-    let path = |node: &Node| ApiPath::new("nodes").segment(&node.name);
     leaving.sort_by_key(|node| !is_offline(node));
     for node in &leaving {
-        retry(PREPARE_REMOVAL_CHECKS, || {
-            match super::node_removal::leave(client, &node.name, false) {
-                Ok(false) => {}
-                Err(CommandError::Refused(problem)) if problem.status == 404 => return Ok(()),
-                result => return result.map(drop),
-            }
-            if !is_offline(node) {
-                // A failed drain is safe to ignore: the removal is refused while the node is a leader or is needed for
-                // a majority.
-                drop(client.ask(Request::new(Method::POST, path(node)?.segment("drain")?)));
-            }
-            match client.ask(Request::new(Method::DELETE, path(node)?)) {
-                Err(CommandError::Refused(problem)) if problem.status == 404 => Ok(()),
-                response => response.map(drop),
-            }
+        retry(PREPARE_REMOVAL_CHECKS, || match super::node_removal::leave(client, &node.name, false) {
+            Err(CommandError::Refused(problem)) if problem.is("node-not-found") => Ok(()),
+            result => result,
         })?;
         eprintln!("node {}: removed", node.name);
     }

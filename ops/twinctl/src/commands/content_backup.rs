@@ -19,21 +19,18 @@ use crate::failure::CommandError;
 use crate::store::{BackupLocation, ObjectDownload, ObjectStoreLocation, ObjectUpload, ObjectUploadPlan};
 
 pub(super) const FOLDER: &str = "content";
-/// The first storage format with named features. A backup in an earlier format has no content files.
+/// The first storage format whose backups can have content files.
 pub(super) const FIRST_FORMAT: u32 = 6;
 
 /// The cluster's contents with their sizes.
 pub(super) fn list(client: &Client) -> Result<Vec<(ContentId, u64)>, CommandError> {
     let mut contents: Vec<(ContentId, u64)> = Vec::new();
-    let listed = each_content(client, true, |content| {
+    each_content(client, true, |content| {
         let id = content["sha256"].as_str().and_then(|text| text.parse::<ContentId>().ok());
         contents.extend(id.map(|id| (id, content["sizeBytes"].as_u64().unwrap_or_default())));
         Ok(())
-    });
-    match listed {
-        Err(CommandError::Refused(problem)) if problem.is("route-not-found") => Ok(contents),
-        listed => listed.map(|()| contents),
-    }
+    })?;
+    Ok(contents)
 }
 
 /// Copies the contents that the target lacks. Runs after the backup, so it sees every content that has a row in the

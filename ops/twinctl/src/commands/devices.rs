@@ -37,8 +37,7 @@ pub(super) fn devices(
     }
 }
 
-/// Sends all additions and removals in one request, so that the node applies them atomically. A node of an earlier
-/// release receives long lists in several requests.
+/// Sends all additions and removals in one request, so that the node applies them atomically.
 fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DevicesChanged, CommandError> {
     let post = || Request::new(Method::POST, path.clone());
     if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
@@ -52,19 +51,8 @@ fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Res
     let send_lines = |lines| client.ask(post().body("application/x-ndjson", lines).wait_longer(DEVICES_PATIENCE));
     // Send an empty change first to detect a refusal: if the node refuses a long body before reading it, the client
     // sees only a broken connection.
-    match send_lines("{}\n".to_owned()) {
-        Ok(_) => send_lines(parts.map(|part| part + "\n").collect())?.read(),
-        // A node of an earlier release does not accept NDJSON, so each part is a separate request.
-        Err(CommandError::Refused(problem)) if problem.status == 415 => {
-            let mut sum = DevicesChanged::default();
-            for part in parts {
-                let DevicesChanged { added, removed, total } = client.ask(post().json(part))?.read()?;
-                sum = DevicesChanged { added: sum.added + added, removed: sum.removed + removed, total };
-            }
-            Ok(sum)
-        }
-        Err(failure) => Err(failure),
-    }
+    send_lines("{}\n".to_owned())?;
+    send_lines(parts.map(|part| part + "\n").collect())?.read()
 }
 
 /// Reads a file's ids, sorted and deduplicated.

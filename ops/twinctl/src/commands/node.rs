@@ -27,8 +27,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
         NodeCommand::List => list(client, output),
         NodeCommand::Get { name } => {
             let listed = ClusterListing::of_any_node(client)?;
-            if let Some(outlook) = listed.outlook(client.base()).filter(|_| listed.is_copy) {
-                eprintln!("twinctl: {outlook}");
+            if listed.is_copy {
+                eprintln!("twinctl: {}", listed.outlook(client.base()));
             }
             list_item::print(output, &listed.answer, "node", &name)
         }
@@ -53,8 +53,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
             }
         }
         NodeCommand::Check { name } => {
-            let ClusterListing { is_copy, losses_survived, nodes, .. } = ClusterListing::of_any_node(client)?;
-            let broken = broken_by_restart(&nodes, losses_survived.unwrap_or_default(), &name)?;
+            let ClusterListing { is_copy, nodes, .. } = ClusterListing::of_any_node(client)?;
+            let broken = broken_by_restart(&nodes, &name)?;
             let broken = if is_copy { Some(NO_NODE_LEADS) } else { broken };
             if output.json {
                 output::line(&json!({ "node": name, "breaks": broken }).to_string())?;
@@ -65,15 +65,13 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
         }
         NodeCommand::Prefer { name } => prefer(client, output, &name),
         NodeCommand::Delete { name, leave_two } => {
-            if !node_removal::leave(client, &name, leave_two).map_err(refused_as_usage)? {
-                remove_at_once(client, &name, leave_two)?;
-            }
+            node_removal::leave(client, &name, leave_two).map_err(refused_as_usage)?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: removed")) }
         }
     }
 }
 
-/// Converts the node's refusal for a missing `--leave-two` into a usage error, to match the client-side check.
+/// Converts the node's refusal for a missing `--leave-two` into a usage error.
 fn refused_as_usage(error: CommandError) -> CommandError {
     match error {
         CommandError::Refused(_) if error.to_string().contains("add --leave-two") => {
@@ -81,18 +79,6 @@ fn refused_as_usage(error: CommandError) -> CommandError {
         }
         other => other,
     }
-}
-
-/// Removes a node from a cluster in which some node runs an earlier release.
-fn remove_at_once(client: &Client, name: &str, leave_two: bool) -> Result<(), CommandError> {
-    if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, name) {
-        return Err(CommandError::Usage(format!(
-            "node {name} was not removed because it is one of three: only one of the remaining two would vote, and writes would \
-             stop if it failed. To replace a lost node, use `twinctl node invite --replace {name} --out FILE`. To remove it \
-             anyway, add --leave-two"
-        )));
-    }
-    client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(name)?)).map(drop)
 }
 
 /// Makes node `name` the active node. If it was not a voter, also prints which voter it replaced.
@@ -126,8 +112,7 @@ fn invite(
     newcomer: Option<String>,
 ) -> Result<(), CommandError> {
     let nodes = if replace.is_none() { ClusterListing::of_active_node(client)?.nodes } else { Vec::new() };
-    // A node of a release without clusters reports no state.
-    let has_peers = !matches!(nodes.as_slice(), [Node { state: Some(_), peer: None, .. }]);
+    let has_peers = !matches!(nodes.as_slice(), [Node { peer: None, .. }]);
 
     if let Some(name) = newcomer {
         if nodes.iter().any(|node| node.name == name) {
@@ -187,7 +172,7 @@ impl ClusterListing {
         match client.retrying_for(Duration::ZERO).get(ApiPath::new("nodes")) {
             Err(CommandError::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => {
                 let copy = client.get(ApiPath::new("nodes").query("consistency", "stale"));
-                // A node of an earlier release has no stale list, so return the original refusal.
+                // If the replica cannot be read either, the original refusal says more.
                 Ok(Self { is_copy: true, ..Self::read(copy.map_err(|_| CommandError::Refused(problem))?)? })
             }
             answer => Self::read(answer?),
@@ -199,9 +184,8 @@ impl ClusterListing {
         Ok(Self { answer, is_copy: false, losses_survived, nodes })
     }
 
-    /// Describes which node losses the cluster can survive, or why that is unknown. Returns `None` if the node's
-    /// release does not support clusters.
-    fn outlook(&self, base: &str) -> Option<String> {
+    /// Describes which node losses the cluster can survive, or why that is unknown.
+    fn outlook(&self, base: &str) -> String {
         if self.is_copy {
             let age = self.answer.staleness_ms.map(|ms| format!("{} s old", ms.div_ceil(1000)));
             let is_unheard = |node: &&Node| node.voter != Some(false) && node.state.as_deref() == Some("away");
@@ -217,20 +201,19 @@ impl ClusterListing {
                     unheard.join(", ")
                 ),
             };
-            return Some(format!(
+            return format!(
                 "{lead}. Showing the replica at {base} ({}) and the nodes that it can reach",
                 age.as_deref().unwrap_or("of unknown age")
-            ));
+            );
         }
 
         let outlook = match self.losses_survived {
-            None if self.nodes.iter().all(|node| node.state.is_none()) => return None,
             None => "the cluster has no leader",
             Some(0) => "writes will stop if one voting node fails",
             Some(1) => "writes continue after the loss of any one node",
             Some(_) => "writes continue after the loss of any two nodes",
         };
-        Some(outlook.to_owned())
+        outlook.to_owned()
     }
 }
 
@@ -239,7 +222,7 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let listed = ClusterListing::of_any_node(client)?;
     let outlook = listed.outlook(client.base());
     if output.json {
-        if let Some(outlook) = outlook.filter(|_| listed.is_copy) {
+        if listed.is_copy {
             eprintln!("twinctl: {outlook}");
         }
         return raw_items::print(&listed.answer, "nodes");
@@ -293,10 +276,7 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let zones = if has_zones { format!("\n{}", zones.render()) } else { String::new() };
     let nodes = nodes.render() + &zones + &cells;
     let groups = groups.render();
-    match outlook {
-        None => output::text(&format!("{nodes}\n{groups}")),
-        Some(outlook) => output::text(&format!("{nodes}\n{groups}\n{}\n{outlook}\n", members.render())),
-    }
+    output::text(&format!("{nodes}\n{groups}\n{}\n{outlook}\n", members.render()))
 }
 
 /// Renders a table of each node's cells. Returns `None` if the cluster has only one cell or fewer than three nodes, or
@@ -325,17 +305,11 @@ fn remove_join_token(path: &Path) {
     }
 }
 
-/// Returns whether removing this node would leave exactly two nodes.
-fn leaves_two(nodes: &[Node], name: &str) -> bool {
-    nodes.len() == 3 && nodes.iter().any(|node| node.name == name)
-}
-
 /// Describes the outage that restarting the node would cause, if any.
-fn broken_by_restart(nodes: &[Node], losses_survived: usize, name: &str) -> Result<Option<&'static str>, CommandError> {
+fn broken_by_restart(nodes: &[Node], name: &str) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
         return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node list`")));
     };
-    let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {
         _ if nodes.len() == 1 => Some("this is the only node, so the service is unavailable while it restarts"),
         Some("away") if node.needed == Some(true) => Some(
@@ -343,7 +317,9 @@ fn broken_by_restart(nodes: &[Node], losses_survived: usize, name: &str) -> Resu
              leave it running",
         ),
         Some("away") => None,
-        _ if is_needed => Some("the voters have no majority without this node, so writes stop while it restarts"),
+        _ if node.needed != Some(false) => {
+            Some("the voters have no majority without this node, so writes stop while it restarts")
+        }
         Some("active") => Some("this is the active node: transfer leadership first with `twinctl node drain`"),
         _ => None,
     })

@@ -9,16 +9,15 @@ use crate::failure::CommandError;
 use crate::limits::{LEAVING_FAILURES_MAX, PREPARE_INTERVAL};
 use crate::table::printable;
 
-/// Asks a node to hand over its cells, and waits until it is removed. Returns `false` without changing anything if some
-/// node's release does not support this.
-pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<bool, CommandError> {
+/// Asks a node to hand over its cells, and waits until it is removed.
+pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<(), CommandError> {
     let path = || ApiPath::new("nodes").segment(name)?.segment("leave");
     let mut shown = String::new();
     let mut failures = 0;
 
     loop {
         match client.ask(Request::new(Method::POST, path()?).json(json!({ "leaveTwo": leave_two }))) {
-            Ok(response) if response.status == 204 => return Ok(true),
+            Ok(response) if response.status == 204 => return Ok(()),
             Ok(response) => {
                 let NodeLeaving { waits_for } = response.read()?;
                 if shown.is_empty() {
@@ -31,13 +30,8 @@ pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<bool
                 }
                 (shown, failures) = (waits_for, 0);
             }
-            Err(CommandError::Refused(problem)) if problem.status < 500 => {
-                return match problem.code.as_deref() {
-                    Some("node-not-found") if !shown.is_empty() => Ok(true),
-                    Some("route-not-found" | "nodes-too-old") if shown.is_empty() => Ok(false),
-                    _ => Err(CommandError::Refused(problem)),
-                };
-            }
+            Err(CommandError::Refused(problem)) if problem.is("node-not-found") && !shown.is_empty() => return Ok(()),
+            Err(CommandError::Refused(problem)) if problem.status < 500 => return Err(CommandError::Refused(problem)),
             // Retry: leaders change while a node leaves, and the queried node may itself be leaving.
             Err(error)
                 if failures < LEAVING_FAILURES_MAX
@@ -57,7 +51,7 @@ pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<bool
 pub(super) fn cancel(client: &Client, name: &str) -> Result<(), CommandError> {
     match client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(name)?.segment("leave")?)) {
         Ok(_) => {}
-        Err(CommandError::Refused(problem)) if problem.status == 404 => {}
+        Err(CommandError::Refused(problem)) if problem.is("node-not-found") => {}
         Err(error) => eprintln!("twinctl: if node {name} is leaving, that was not cancelled: {error}"),
     }
     Ok(())

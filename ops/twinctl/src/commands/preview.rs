@@ -35,7 +35,10 @@ pub(super) fn check(
 ) -> Result<bool, CommandError> {
     let (warnings, is_loss) = match audit(client, draft) {
         Ok(tested) => (tested.warnings, tested.loses_coverage || tested.loses_readings),
-        // The node runs an earlier release without this audit, or it will refuse the command itself anyway.
+        Err(CommandError::Refused(problem)) if problem.is("route-not-found") => {
+            return Err(CommandError::Refused(problem));
+        }
+        // The node will refuse the command itself anyway.
         Err(CommandError::Refused(problem)) if problem.status < 500 && problem.status != 429 => (Vec::new(), false),
         Err(error @ CommandError::Refused(_)) => {
             (vec![format!("the twins were not checked for a loss of coverage: {error}")], true)

@@ -237,7 +237,6 @@ pub(crate) fn gateway_table(sites: &[Site], shows_site: bool) -> String {
             gateway.title.as_ref().map_or_else(|| gateway.name.clone(), |title| format!("{} ({title})", gateway.name)),
             match (gateway.connected == Some(true), &gateway.link) {
                 (true, Some(link)) => link.clone(),
-                // Nodes of earlier releases do not report the link.
                 (true, None) => "up".to_owned(),
                 (false, _) => "down".to_owned(),
             },

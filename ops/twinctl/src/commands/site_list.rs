@@ -64,11 +64,6 @@ pub(super) fn print_with_site(site: &Site, mut item: Value) -> Result<(), Comman
     output::line(&item.to_string())
 }
 
-/// Returns true if a node refused a page request because its release does not paginate sites.
-pub(super) fn sends_no_pages(status: u16, code: Option<&str>) -> bool {
-    status == 400 && code == Some("unknown-parameter")
-}
-
 /// Shows all sites.
 pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Result<(), CommandError> {
     let mut partial = PartialList::new(partial);
@@ -76,12 +71,7 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
     let mut cursor: Option<String> = None;
 
     loop {
-        let answer = match client.get(partial.path(page_path(cursor.as_deref()))) {
-            Err(CommandError::Refused(problem)) if sends_no_pages(problem.status, problem.code.as_deref()) => {
-                client.get(ApiPath::new("sites"))?
-            }
-            answer => answer?,
-        };
+        let answer = client.get(partial.path(page_path(cursor.as_deref())))?;
         partial.report(&answer);
         let page: Sites = answer.read()?;
 

@@ -21,7 +21,10 @@ pub(super) fn run(client: &Client, output: ResultPrinter, args: &ReportArgs) -> 
 /// confirmation at a terminal.
 pub(super) fn warn_of_deletion(client: &Client, output: ResultPrinter, site: &str) -> Result<(), CommandError> {
     let reports: serde_json::Value = match client.get(ApiPath::new("sites").segment(site)?.segment("reports")?) {
-        // The site does not exist or is being deleted, or the node's release does not support reports.
+        Err(CommandError::Refused(problem)) if problem.is("route-not-found") => {
+            return Err(CommandError::Refused(problem));
+        }
+        // The site does not exist or is being deleted.
         Err(CommandError::Refused(problem)) if problem.status < 500 && problem.status != 429 => return Ok(()),
         response => response?.read()?,
     };

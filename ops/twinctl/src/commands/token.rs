@@ -20,8 +20,6 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             let scope = scope.unwrap_or(TokenScope::Steer).as_str();
             let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
             let mut shown = json!({ "name": name, "scope": scope, "file": out.display().to_string() });
-            // Send `site` and `sites` only if their options are given, since nodes of earlier releases refuse these
-            // members.
             if let Some(site) = site.as_deref() {
                 (body["site"], shown["site"]) = (site.into(), site.into());
             }

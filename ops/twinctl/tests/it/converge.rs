@@ -14,8 +14,7 @@ use crate::live_node::LiveNode;
 const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys,queues";
 const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,";
 
-/// Starts a node and applies the example folder of release 0.3.0, which has rules, and limits in tags. Then posts a
-/// reading for its fish fridge.
+/// Starts a node and applies a folder that has rules, and limits in tags. Then posts a reading for its fish fridge.
 fn applied() -> LiveNode {
     let node = with_folder("tests/chain-0.3.0");
     write(&node, "probes.toml", "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }\n");

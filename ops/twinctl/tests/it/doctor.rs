@@ -340,8 +340,8 @@ fn offline_nodes_are_probed_before_recovery_is_advised_and_their_clocks_checked(
     ]});
     let nodes = nodes.to_string();
     let cells = r#"{"cells":[{"name":"first","leader":"n3","nodes":["n3"],"away":[],"sites":1},
-        {"name":"berlin","leader":null,"nodes":["n3","n4","n5"],"away":["n4","n5"],"sites":2},
-        {"name":"paris","leader":null,"nodes":["n3","n5","n6"],"away":["n5","n6"],"sites":2}]}"#;
+        {"name":"berlin","leader":null,"nodes":["n3","n4","n5"],"away":["n4","n5"],"sites":2,"survivor":"n3"},
+        {"name":"paris","leader":null,"nodes":["n3","n5","n6"],"away":["n5","n6"],"sites":2,"survivor":"n3"}]}"#;
     let lists = [nodes.as_str(), r#"{"sites":[]}"#, r#"{"entries":[]}"#, cells].map(|body| json("200 OK", body));
     let server = Server::start(well().into_iter().chain(lists));
     let ran = Operator::new().run(&server.url(), &["doctor"]);

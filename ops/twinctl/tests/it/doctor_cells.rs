@@ -7,7 +7,7 @@ use crate::twinctl::Operator;
 #[test]
 fn cell_without_majority_gets_recovery_advice() {
     let cells = r#"{"cells":[{"name":"first","leader":"n1","nodes":["n1","n2","n3","n4","n5"],"away":["n4","n5"],"sites":1},
-        {"name":"berlin","leader":null,"nodes":["n4","n3","n5"],"away":["n4","n5"],"sites":2},
+        {"name":"berlin","leader":null,"nodes":["n4","n3","n5"],"away":["n4","n5"],"sites":2,"survivor":"n3"},
         {"name":"paris","leader":null,"nodes":["n4","n2","n3"],"away":["n4"],"sites":2}]}"#;
     let server = Server::start([
         json("200 OK", "{}"),

@@ -20,7 +20,7 @@ fn applied(folder: &str, celsius: i64) -> LiveNode {
 }
 
 #[test]
-fn a_folder_of_the_last_release_changes_to_watches_without_a_loss_and_keeps_its_record() {
+fn a_folder_with_limits_in_tags_changes_to_watches_without_a_loss_and_keeps_its_record() {
     let node = applied("tests/chain-0.3.0", 4);
     let record = || node.read("twins/store-1-fridge-1/series/temperature")["points"].clone();
     let before = record();

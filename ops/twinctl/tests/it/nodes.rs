@@ -134,34 +134,11 @@ fn no_active_node_refusal_fails_over_to_the_next() {
     assert!(ran.code == 3 && ran.stderr.contains("whether the request took effect is unknown"), "{ran:?}");
 }
 
-/// A response that lists `count` nodes, named `n1`, `n2` and so on.
-fn listed(count: u32) -> String {
-    let nodes: Vec<String> = (1..=count).map(|at| format!(r#"{{"name":"n{at}","role":"core","groups":[]}}"#)).collect();
-    json("200 OK", &format!(r#"{{"nodes":[{}]}}"#, nodes.join(",")))
-}
-
 #[test]
-fn an_earlier_release_removes_one_of_three_nodes_only_with_leave_two() {
-    let no_route =
-        || problem("404 Not Found", "", r#"{"status":404,"code":"route-not-found","detail":"no such route"}"#);
-    let (operator, removed) = (Operator::new(), || answer("204 No Content", "", ""));
-    let server = Server::start([no_route(), listed(3)]);
-    let ran = operator.run(&server.url(), &["node", "remove", "n3"]);
-    assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
-    for said in ["writes would stop if it failed", "twinctl node invite --replace n3", "--leave-two"] {
-        assert!(ran.stderr.contains(said), "{said}: {ran:?}");
-    }
-    for (count, name) in [(2, "n2"), (4, "n4"), (3, "n9")] {
-        let server = Server::start([no_route(), listed(count), removed()]);
-        let ran = operator.run(&server.url(), &["node", "remove", name]);
-        assert_eq!((ran.code, ran.stdout), (0, format!("node {name}: removed\n")), "{}", ran.stderr);
-        server.asked();
-        server.asked();
-        assert_eq!(server.asked().line, format!("DELETE /api/v1/nodes/{name}"));
-    }
-    let server = Server::start([no_route(), removed()]);
-    let ran = operator.run(&server.url(), &["node", "remove", "n3", "--leave-two"]);
-    assert_eq!((ran.code, ran.stderr.as_str()), (0, ""), "{ran:?}");
+fn a_removal_that_needs_leave_two_is_a_usage_error() {
+    let refused = problem("409 Conflict", "", r#"{"status":409,"detail":"To remove it anyway, add --leave-two"}"#);
+    let ran = Operator::new().run(&Server::start([refused]).url(), &["node", "remove", "n3"]);
+    assert!(ran.code == 2 && ran.stderr.contains("add --leave-two"), "{ran:?}");
 }
 
 const NODES: &str = r#"{"nodes":[{"name":"n1","role":"core","groups":[]},{"name":"n2","role":"core","groups":[]}]}"#;
@@ -238,7 +215,7 @@ fn stale_node_list_is_shown_without_a_leader() {
     let beside_a_leader = json("200 OK", &format!(r#"{{"nodes":[{n1},{n2}],"lossesSurvived":null}}"#));
     let ran = operator.run(&Server::start([refused(), beside_a_leader]).url(), &["node", "ls"]);
     assert!(ran.stdout.contains("n2 claims to be the leader") && !ran.stdout.contains("NO LEADER"), "{ran:?}");
-    // A node of an earlier release has no stale list.
+    // If the stale list is refused too, the first refusal is shown.
     let unknown = problem("503 Service Unavailable", "", r#"{"code":"staleness-unknown"}"#);
     let ran = operator.run(&Server::start([refused(), unknown]).url(), &["node", "ls"]);
     assert!(ran.code == 1 && ran.stderr.contains("no-active-node"), "{ran:?}");
@@ -288,18 +265,6 @@ fn offline_node_may_be_needed_by_another_cell() {
     let nodes = [node("n1", "active", true, false), node("n4", "away", false, true), node("n5", "away", false, false)];
     let check = |name| Operator::new().run(&Server::start([cluster(&nodes, 0)]).url(), &["node", "check", name]).code;
     assert_eq!((check("n4"), check("n5")), (1, 0));
-}
-
-#[test]
-fn node_check_uses_voter_flag_for_previous_release() {
-    let nodes = |votes: bool| {
-        let second = format!(r#"{{"name":"n2","role":"core","groups":[],"state":"standby","voter":{votes}}}"#);
-        cluster(&[node("n1", "active", true, true), second], 0)
-    };
-    for (votes, code) in [(true, 1), (false, 0)] {
-        let server = Server::start([nodes(votes)]);
-        assert_eq!(Operator::new().run(&server.url(), &["node", "check", "n2"]).code, code);
-    }
 }
 
 #[test]

@@ -401,7 +401,8 @@ fn a_node_is_checked_before_its_restart() {
     let nodes = |survived: u64, states: &[&str]| {
         let node = |(at, state): (usize, &&str)| {
             let name = at + 1;
-            format!(r#"{{"name":"n{name}","role":"core","groups":[],"state":"{state}","voter":true}}"#)
+            let is_needed = survived == 0 && *state != "away";
+            format!(r#"{{"name":"n{name}","state":"{state}","voter":true,"needed":{is_needed}}}"#)
         };
         let nodes: Vec<String> = states.iter().enumerate().map(node).collect();
         json("200 OK", &format!(r#"{{"nodes":[{}],"lossesSurvived":{survived}}}"#, nodes.join(",")))

@@ -17,16 +17,6 @@ fn all_pages_are_shown() {
     assert_eq!(server.asked().line, "GET /api/v1/sites?limit=1000&cursor=a");
 }
 
-#[test]
-fn a_node_whose_release_has_no_pages_is_asked_for_all_sites() {
-    let refused = problem("400 Bad Request", "", r#"{"code":"unknown-parameter","detail":"no limit"}"#);
-    let server = Server::start([refused, json("200 OK", r#"{"sites":[]}"#)]);
-    let ran = Operator::new().run(&server.url(), &["site", "ls"]);
-    assert_eq!(ran.code, 0, "{ran:?}");
-    server.asked();
-    assert_eq!(server.asked().line, "GET /api/v1/sites");
-}
-
 /// A response with the site in this cell, possibly moving to another.
 fn placed(cell: &str, moving: &str, reason: &str) -> String {
     let place = format!(r#"{{"cell":"{cell}","node":"n2","since":null,"moving":{moving},"reason":{reason}}}"#);

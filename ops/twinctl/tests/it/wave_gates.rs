@@ -66,21 +66,20 @@ fn a_list_that_names_content_soaks_by_default() {
 }
 
 #[test]
-fn an_earlier_release_loses_the_default_soak_time_with_a_warning_and_refuses_a_given_one() {
+fn the_default_soak_time_is_dropped_only_for_a_change_that_exists_without_one() {
     let firmware = value!({"firmware": content()}).to_string();
-    for refusal in [
-        problem("409 Conflict", "", r#"{"status":409,"code":"nodes-too-old"}"#),
-        problem("400 Bad Request", "", r#"{"status":400,"code":"document-rule","pointer":"/soak"}"#),
-    ] {
-        let script = || [json("200 OK", PREVIEW), refusal.clone(), json("201 Created", CHANGE)];
-        let server = Server::start(script());
-        let ran = Operator::new().run(&server.url(), &start(&firmware, "--wave s"));
-        assert!(ran.code == 0 && ran.stderr.contains("warning: the change has no soak time"), "{ran:?}");
-        let soaks = [(); 3].map(|()| next_body(&server)["soak"].clone());
-        assert_eq!(soaks, [Value::Null, value!("PT600S"), Value::Null]);
+    let refusing = |code: &str| {
+        let refusal = problem("409 Conflict", "", &value!({"status": 409, "code": code}).to_string());
+        Server::start([json("200 OK", PREVIEW), refusal, json("200 OK", CHANGE)])
+    };
+    let server = refusing("change-exists");
+    let ran = Operator::new().run(&server.url(), &start(&firmware, "--wave s"));
+    assert!(ran.code == 0 && ran.stderr.contains("warning: the change has no soak time"), "{ran:?}");
+    let soaks = [(); 3].map(|()| next_body(&server)["soak"].clone());
+    assert_eq!(soaks, [Value::Null, value!("PT600S"), Value::Null]);
 
-        let server = Server::start(script());
-        assert_eq!(Operator::new().run(&server.url(), &start(&firmware, "--wave s --soak 10m")).code, 1);
+    for (code, options) in [("change-exists", "--wave s --soak 10m"), ("nodes-too-old", "--wave s")] {
+        assert_eq!(Operator::new().run(&refusing(code).url(), &start(&firmware, options)).code, 1, "{code}");
     }
 }
 

@@ -1,9 +1,8 @@
-//! Tests that the API types deserialize the responses of earlier and later releases.
+//! Tests that the API types deserialize the responses of later releases.
 
 use serde_json::{from_value, json};
 use twin_api::access::Token;
 use twin_api::changes::{Change, ChangeState};
-use twin_api::cluster::Node;
 use twin_api::sites::Site;
 
 #[test]
@@ -16,11 +15,4 @@ fn unknown_members_and_values_of_a_later_release_are_accepted() {
     assert_eq!(from_value::<Token>(token).unwrap().scope, "audit");
     let site = json!({"id": "s", "enrolment": "invited", "uplink": {"mode": "two"}, "gateways": []});
     assert_eq!(from_value::<Site>(site).unwrap().enrolment, "invited");
-}
-
-#[test]
-fn a_node_of_a_release_without_clusters_has_no_state_or_vote() {
-    let node: Node = from_value(json!({"name": "n1", "role": "core", "groups": []})).unwrap();
-    assert_eq!(node.state, None);
-    assert_eq!(node.voter, None);
 }

@@ -24,10 +24,3 @@ pub(super) fn default_seconds(
     };
     Ok((names_content && seconds > 0).then_some(seconds))
 }
-
-/// Returns whether `error` may be caused by the soak time alone: a node runs an earlier release, or the change was
-/// already started without a soak time.
-pub(super) fn is_refused(error: &CommandError) -> bool {
-    let CommandError::Refused(problem) = error else { return false };
-    problem.is("nodes-too-old") || problem.is("change-exists") || problem.pointer.as_deref() == Some("/soak")
-}

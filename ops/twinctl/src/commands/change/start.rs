@@ -193,8 +193,8 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     output::line(&format!("{state}; follow its progress with `twinctl change watch {id}`"))
 }
 
-/// Sends the request, which is safe to repeat. If the cluster refuses the default soak time, retries without it, so
-/// that a command without `--soak` keeps working during an upgrade. An explicit `--soak` is never dropped.
+/// Sends the request, which is safe to repeat. If the change already exists without the default soak time, repeats the
+/// request without it. An explicit `--soak` is never dropped.
 fn send(
     client: &Client,
     mut request: StartChangeRequest<'_>,
@@ -205,10 +205,8 @@ fn send(
     let Some(seconds) = default_soak_s else { return post(as_typed) };
     request.soak = Some(format!("PT{seconds}S"));
     match post(request.to_json()?) {
-        Err(error) if soak::is_refused(&error) => post(as_typed).inspect(|_| {
-            eprintln!(
-                "warning: the change has no soak time, because a node runs an earlier release or the change already existed without one"
-            );
+        Err(CommandError::Refused(problem)) if problem.is("change-exists") => post(as_typed).inspect(|_| {
+            eprintln!("warning: the change has no soak time, because it already existed without one");
         }),
         answer => answer,
     }
@@ -225,8 +223,8 @@ fn check_condition(
     let preview = if start.dry_run || start.confirm {
         preview::run(client, output, start, body)?
     } else {
-        // Ignore a failed preview: the node may be temporarily unable to count the twins, or may run an earlier
-        // release. The start request itself reports an invalid plan.
+        // Ignore a failed preview: the node may be temporarily unable to count the twins. The start request itself
+        // reports an invalid plan.
         let Ok(preview) = preview::count(client, body) else { return Ok(()) };
         preview
     };

@@ -16,14 +16,10 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
     Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
 }
 
-/// Returns the API path that edits or deletes a `stored` definition. The path may include `discard=coverage`, since the
+/// Returns the API path that edits or deletes a definition. A template's path includes `discard=coverage`, since the
 /// whole plan has been checked for a loss of coverage.
-///
-/// The parameter is added only if watches are in use: nodes of earlier releases refuse it, and have no watches.
-fn edit_path(kind: Kind, name: &str, stored: &Value, has_watches: bool) -> Result<ApiPath, CommandError> {
-    let mut descriptions = stored["properties"].as_object().into_iter().flat_map(|all| all.values());
-    let is_checked = has_watches || descriptions.any(|description| description.get("watch").is_some());
-    Ok(path(kind, name)?.query_if("discard", (kind.0 == "template" && is_checked).then_some("coverage")))
+fn edit_path(kind: Kind, name: &str) -> Result<ApiPath, CommandError> {
+    Ok(path(kind, name)?.query_if("discard", (kind.0 == "template").then_some("coverage")))
 }
 
 /// Adds the steps that create and update definitions to a plan. Returns each definition, paired with its JSON item for
@@ -63,7 +59,7 @@ pub(super) fn puts<'a>(
             plan.kept.extend(kept.map(|member| {
                 format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
             }));
-            plan.steps.extend(put(definition, tested, folder.converge.is_some(), !plan.watch_series.is_empty())?);
+            plan.steps.extend(put(definition, tested, folder.converge.is_some())?);
         }
     }
     Ok(items)
@@ -83,12 +79,7 @@ fn short_keep(series: &Value) -> Option<String> {
     ))
 }
 
-fn put(
-    definition: &FolderDefinition,
-    tested: TestedItem,
-    converges: bool,
-    has_watches: bool,
-) -> Result<Option<Step>, CommandError> {
+fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Result<Option<Step>, CommandError> {
     let TestedItem { mut before, mut after, changes_secrets, .. } = tested;
     for body in [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut) {
         body.remove("previous");
@@ -113,10 +104,7 @@ fn put(
         subject: definition.title(),
         details,
         discards: discarded_by_edit(definition.kind, &before, &after),
-        request: Some(
-            Request::new(Method::PUT, edit_path(definition.kind, &definition.name, &before, has_watches)?)
-                .json(&definition.body),
-        ),
+        request: Some(Request::new(Method::PUT, edit_path(definition.kind, &definition.name)?).json(&definition.body)),
     }))
 }
 
@@ -151,9 +139,8 @@ pub(super) fn deletions(
                 || kind.0 == "series" && watch_series.iter().any(|own| own == name)
         };
 
-        let items =
-            list["items"].as_array().into_iter().flatten().filter_map(|item| Some((item["name"].as_str()?, item)));
-        for (name, item) in items.filter(|(name, _)| !is_kept(name)) {
+        let names = list["items"].as_array().into_iter().flatten().filter_map(|item| item["name"].as_str());
+        for name in names.filter(|name| !is_kept(name)) {
             steps.push(Step {
                 action: Action::Delete,
                 subject: format!("{} {name}", kind.0).trim_end().to_owned(),
@@ -164,7 +151,7 @@ pub(super) fn deletions(
                     "sink" => Some(Discard::Queues),
                     _ => None,
                 },
-                request: Some(Request::new(Method::DELETE, edit_path(kind, name, item, !watch_series.is_empty())?)),
+                request: Some(Request::new(Method::DELETE, edit_path(kind, name)?)),
             });
         }
     }

@@ -58,7 +58,7 @@ fn check_risks(findings: &mut DoctorFindings, cells: &[Cell], balance: Option<&B
 }
 
 /// Checks the list of cells, and returns the number of sites whose cell has no leader. Returns 0 if the list is
-/// unavailable, as with releases that have no cells.
+/// unavailable.
 ///
 /// **Invariant:** recovery is advised only if the responding nodes of a cell are not a majority. A node counts as
 /// responding if the active node reaches it, or if `twinctl` reaches it at its entry in `addresses`.
@@ -117,11 +117,9 @@ fn check_cell(
     let is_down = leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS_MAX);
     let severity = if is_down { FindingSeverity::Wrong } else { FindingSeverity::Warning };
 
-    // Earlier releases report only which nodes are offline, not the state of each replica.
     let online: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
     let seems_lost = online.len() <= nodes.len() / 2 || is_down && cell.majority_lost;
-    let survivor =
-        if replicas.is_empty() || leader.is_some() { online.first().copied() } else { cell.survivor.as_ref() };
+    let survivor = if leader.is_some() { online.first().copied() } else { cell.survivor.as_ref() };
 
     let has_no_vote = |node: &str| replicas.get(node).is_some_and(|word| word == "no-copy" || word == "learner");
     let voting = online.iter().filter(|node| !(is_down && has_no_vote(node))).count();

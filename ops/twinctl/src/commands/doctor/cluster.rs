@@ -73,8 +73,7 @@ pub(super) fn check_copies(findings: &mut DoctorFindings, copies: &[StaleNodeLis
 }
 
 /// Checks the response to `GET /nodes`, and returns each node's REST address: its advertised address, or an address
-/// from `given` if the node responds only there. A single node, or a release without clusters, yields no findings and
-/// no addresses.
+/// from `given` if the node responds only there. A single node yields no findings and no addresses.
 pub(super) fn check(
     findings: &mut DoctorFindings,
     client: &Client,

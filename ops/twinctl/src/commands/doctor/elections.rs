@@ -12,7 +12,7 @@ use crate::limits::RECENT_ELECTIONS_MAX;
 pub(super) struct ElectionCounts(BTreeMap<Option<String>, u64>);
 
 impl ElectionCounts {
-    /// Adds the election counts from a node's `/metrics`. Nodes of earlier releases report none.
+    /// Adds the election counts from a node's `/metrics`.
     pub(super) fn read(&mut self, metrics: &str) {
         for sample in metrics.lines().filter_map(|line| line.strip_prefix("twinmesh_recent_elections")) {
             let Some((labels, Ok(count))) = sample.rsplit_once(' ').map(|(labels, count)| (labels, count.parse()))

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use twin_api::MissingCell;
 use twin_api::sites::{Gateway, GatewayStatus, Site, Sites};
 use twin_client::http::StatusCode;
-use twin_client::{ApiPath, Problem};
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::load::MetricSums;
 use super::timestamp::{UnixSeconds, from_date_header, from_rfc3339};
-use crate::client::{Client, RawResponse};
-use crate::commands::site_list::{page_path, sends_no_pages};
+use crate::client::Client;
+use crate::commands::site_list::page_path;
 use crate::failure::CommandError;
 use crate::limits::{
     BACKLOG_AGE_MS_MAX, BATTERY_PERCENT_MIN, BUDGET_SHARE_MAX, CERTIFICATE_DAYS_MIN, FLAP_CONNECTED_S_MAX,
@@ -55,7 +54,7 @@ pub(super) fn check(findings: &mut DoctorFindings, client: &Client, metrics: &Me
     let mut sites: Vec<Site> = Vec::new();
     let mut cursor: Option<String> = None;
     let now = loop {
-        let seen = match fetch_page(client, cursor.as_deref()) {
+        let seen = match client.inspect(page_path(cursor.as_deref()).query("partial", "true")) {
             Ok(seen) if seen.status == StatusCode::OK => seen,
             Ok(seen) if seen.status == StatusCode::CONFLICT => {
                 let remedy = "check each site's gateways with `twinctl site get SITE`";
@@ -233,15 +232,6 @@ fn check_firewalls(findings: &mut DoctorFindings, all: &[(&Site, &Gateway)]) -> 
         findings.add(FindingSeverity::Wrong, "gateways", &found, remedy)?;
     }
     Ok(())
-}
-
-fn fetch_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, CommandError> {
-    let seen = client.inspect(page_path(cursor).query("partial", "true"))?;
-    let status = seen.status.as_u16();
-    if sends_no_pages(status, Problem::read(status, None, seen.body.as_bytes()).code.as_deref()) {
-        return client.inspect(ApiPath::new("sites"));
-    }
-    Ok(seen)
 }
 
 /// The average number of reconnections per gateway and hour.

@@ -123,8 +123,8 @@ fn memory_shortage(metrics: &MetricSums) -> Option<String> {
     let get = |name| metrics.get(name).unwrap_or(0.0);
     let budget = get("twinmesh_grain_bytes_max");
     let resident = get("twinmesh_grains_active").max(get("twinmesh_packed_twins"));
-    // An evicted twin that is still cached in packed form is cheap to reload. Earlier releases do not pack twins.
-    let reread = metrics.get("twinmesh_packed_twin_misses_total").map_or(f64::MAX, |misses| misses - resident);
+    // An evicted twin that is still cached in packed form is cheap to reload.
+    let reread = get("twinmesh_packed_twin_misses_total") - resident;
     let evicted = get("twinmesh_grain_passivations_total").min(reread);
     let used = get("twinmesh_grain_bytes") + get("twinmesh_packed_twin_bytes") + get("twinmesh_dirty_bytes");
     let is_full = budget > 0.0 && used > BUDGET_SHARE_MAX * budget;
@@ -163,7 +163,7 @@ mod tests {
                  twinmesh_commands_total 1000\ntwinmesh_grain_passivations_total 900\n{packed}"
             )))
         };
-        assert!(shortage("").unwrap().contains("only 5 twins"));
+        assert!(shortage("twinmesh_packed_twin_misses_total 900").unwrap().contains("only 5 twins"));
         assert_eq!(shortage("twinmesh_packed_twins 200\ntwinmesh_packed_twin_misses_total 200"), None);
         let found = shortage("twinmesh_packed_twins 200\ntwinmesh_packed_twin_misses_total 700").unwrap();
         assert!(found.contains("only 200 twins") && found.contains("500 were evicted"), "{found}");

@@ -25,8 +25,7 @@ pub(super) struct StaleNodeList {
 impl StaleNodeList {
     pub(super) fn read(seen: &RawResponse) -> Option<Self> {
         let Nodes { nodes, .. } = serde_json::from_str(&seen.body).ok()?;
-        // A node of a release without clusters does not report node states.
-        nodes.iter().all(|node| node.state.is_some()).then_some(Self { nodes, staleness_ms: seen.staleness_ms })
+        Some(Self { nodes, staleness_ms: seen.staleness_ms })
     }
 }
 

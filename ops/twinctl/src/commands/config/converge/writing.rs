@@ -1,8 +1,7 @@
 //! Sends the writes of one stage to the node.
 //!
 //! Creations and patches are sent in batches. A write that gets no final result in its batch is resent as an individual
-//! request, which is retried and returns the exact error. This fallback also covers nodes of release 0.3.0, which
-//! refuse a creation's `ifNoneMatch`.
+//! request, which is retried and returns the exact error.
 //!
 //! **Invariant:** every write is conditional, so repeating a write is safe. A twin that has changed since the survey is
 //! left to the next survey.
