@@ -108,9 +108,6 @@ async function open() {
     history.replaceState(null, '', address);
   }
   if (own && /^#\/stores(\?.*)?$/.test(location.hash)) history.replaceState(null, '', to('store', own));
-  if (may('operate') && /^#\/now\/?(\?(?!.*property=).*)?$/.test(location.hash)) history.replaceState(null, '', to('stores'));
-  // Roles, policies and the sign-in are among the definitions.
-  if (/^#\/people\?(.*&)?kind=/.test(location.hash)) history.replaceState(null, '', location.hash.replace('people', 'settings'));
 
   const [path, query] = location.hash.slice(2).split('?');
   const [name = '', id = ''] = path.split('/').map(part => { try { return decodeURIComponent(part); } catch { return part; } });

@@ -1,13 +1,11 @@
-//! `twinctl twin export`, `import` and `apply`.
+//! `twinctl twin export` and `import`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::ApplyRunId;
-
-// The commands that export, import and apply files of twins. Not a doc comment, because clap would use it as the
-// description of the command that includes them.
+// The commands that export and import files of twins. Not a doc comment, because clap would use it as the description
+// of the command that includes them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BulkCommand {
     /// Export twins to a file or standard output, one JSON object per line.
@@ -22,23 +20,6 @@ pub(crate) enum BulkCommand {
     Import {
         /// The input file, or - for standard input.
         file: PathBuf,
-        /// Send all items to this cell (Raft group). By default each item goes to the cell that stores its twin.
-        #[arg(long, value_name = "CELL")]
-        cell: Option<String>,
-    },
-    /// Apply merge patches from a file to many twins.
-    ///
-    /// Each item is `{"id", "desired", "tags", "ifMatch"}`, one per line or in a JSON array. Resumes automatically
-    /// after a lost connection, and retries items whose results were lost. Items with `ifMatch` carry an
-    /// `idempotencyKey` (their own, or one generated for this run), so that a retry does not fail its own precondition.
-    /// Exits with 1 if any item is refused.
-    Apply {
-        /// The input file, or - for standard input.
-        file: PathBuf,
-        /// Resume an interrupted run, using the --run value that it printed. The input must be the rest of the original
-        /// file, starting at POSITION: a line number, or a byte position if the file does not have one item per line.
-        #[arg(long, value_name = "NAME:POSITION")]
-        run: Option<ApplyRunId>,
         /// Send all items to this cell (Raft group). By default each item goes to the cell that stores its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,

@@ -5,20 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 /// `twinctl device ...`
-#[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
-#[command(mut_args = |arg| arg.hide(true), override_usage = "twinctl device <COMMAND>", arg_required_else_help = true)]
-pub(crate) struct DeviceCommand {
-    #[command(subcommand)]
-    pub(crate) verb: Option<DeviceVerb>,
-    // Accepts `twinctl device ID`, which is how earlier releases spelled `twinctl device put ID`.
-    #[command(flatten)]
-    pub(crate) register: Option<DeviceArgs>,
-}
-
-/// The subcommands of `twinctl device`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum DeviceVerb {
+pub(crate) enum DeviceCommand {
     /// Register an MQTT device and print its connection string, which contains its key.
     ///
     /// For a device that is already registered, prints its current connection string.

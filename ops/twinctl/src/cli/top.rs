@@ -117,6 +117,7 @@ pub(crate) enum Command {
     /// Register MQTT devices, and replace or move devices.
     ///
     /// To list, show or delete devices, use `twinctl twin`.
+    #[command(subcommand)]
     Device(DeviceCommand),
     /// Manage devices and back-office applications that use the Azure IoT SDKs.
     #[command(subcommand)]
@@ -172,7 +173,7 @@ pub(crate) enum Command {
     /// Upload and manage files that twins reference, such as firmware and videos.
     #[command(subcommand)]
     Content(ContentCommand),
-    // Accepts `twin export`, `twin import` and `twin apply` as top-level commands, as earlier releases did.
+    // Accepts `twin export` and `twin import` as top-level commands.
     #[command(flatten)]
     Bulk(BulkCommand),
     /// Diagnose a node or cluster and suggest fixes.

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
 use super::{Cli, help};
@@ -15,48 +15,31 @@ use super::{Cli, help};
 const VERBS: [(&str, &[&str]); 5] =
     [("list", &["ls"]), ("get", &["show"]), ("add", &["create"]), ("put", &["set"]), ("delete", &["rm", "remove"])];
 
-/// The verbs specific to `twinctl device`, plus other words that users are likely to try as its verbs.
-const DEVICE_VERBS: [&str; 7] = ["replace", "move", "release", "register", "help", "status", "info"];
-
 /// Parses a command line, and exits on a usage error.
 pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
-    let matches = command().try_get_matches_from(&arguments).map_err(|error| explain_device_verb(error, &arguments));
+    let matches = command().try_get_matches_from(&arguments).map_err(|error| explain(error, &arguments));
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| error.exit())
 }
 
-/// Replaces clap's error for `twinctl device add ID` and similar commands, where the parser mistakes the verb for a
-/// device id.
-fn explain_device_verb(error: clap::Error, arguments: &[OsString]) -> clap::Error {
-    let has_verb = arguments.windows(2).any(|words| words[0] == "device" && words[1].to_str().is_some_and(is_verb));
-    if error.kind() != ErrorKind::ArgumentConflict || !has_verb || error.get(ContextKind::InvalidSubcommand).is_none() {
+/// Replaces clap's error for `twinctl apply`, and for `twinctl device` without one of its verbs, by an error that names
+/// the command to use.
+fn explain(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    if !matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument) {
         return error;
     }
-    let advice = "`twinctl device put ID` registers a device; `twinctl twin` lists, shows and deletes devices\n";
+    let Ok(partial) = command().ignore_errors(true).try_get_matches_from(arguments) else { return error };
+
+    let advice = match (partial.subcommand(), error.get(ContextKind::InvalidSubcommand)) {
+        (None, Some(ContextValue::String(word))) if word == "apply" => {
+            "use `twinctl twin apply FILE` to patch twins, or `twinctl config apply FOLDER` to apply a folder\n"
+        }
+        (Some(("device", device)), _) if device.subcommand().is_none() => {
+            "expected `put`, `replace`, `move` or `release`: `twinctl device put ID` registers a device, and \
+             `twinctl twin` lists, shows and deletes devices\n"
+        }
+        _ => return error,
+    };
     clap::Error::raw(ErrorKind::InvalidSubcommand, advice)
-}
-
-/// Returns true if `word` is a shared verb or a synonym of a shared verb.
-pub(crate) fn is_verb(word: &str) -> bool {
-    VERBS.iter().any(|(verb, synonyms)| *verb == word || synonyms.contains(&word))
-}
-
-/// Returns the verb that a user may have meant by `twinctl device WORD`: a verb that the word abbreviates, or differs
-/// from by one typo.
-pub(crate) fn similar_device_verb(word: &str) -> Option<&'static str> {
-    let word = word.to_lowercase();
-    let shared = VERBS.iter().flat_map(|(verb, synonyms)| std::iter::once(verb).chain(*synonyms));
-    let mut verbs = DEVICE_VERBS.iter().chain(shared).copied();
-    verbs.find(|verb| (word.len() >= 3 && verb.starts_with(&word)) || is_within_one_edit(verb, &word))
-}
-
-/// Returns true if the words differ by at most one edit: an inserted, deleted or replaced letter, or two adjacent
-/// letters swapped.
-fn is_within_one_edit(one: &str, other: &str) -> bool {
-    let same = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
-    match (&one.as_bytes()[same..], &other.as_bytes()[same..]) {
-        ([a0, a1, a @ ..], [b0, b1, b @ ..]) if a0 == b1 && a1 == b0 && a == b => true,
-        (a, b) => a.get(1..) == b.get(1..) || a.get(1..) == Some(b) || b.get(1..) == Some(a),
-    }
 }
 
 /// Builds the complete command-line definition, with its synonyms and its help.

@@ -59,12 +59,11 @@ pub(crate) use bulk::ApplyRunId;
 
 use crate::cli::{
     self, AlarmCommand, AzureCommand, BehaviourCommand, BehaviourTestArgs, BulkCommand, Cli, Command, ConfigCommand,
-    DeviceArgs, DeviceCommand, DeviceVerb, SiteCommand, TwinCommand, is_verb, similar_device_verb,
+    DeviceCommand, SiteCommand, TwinCommand,
 };
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{ResultPrinter, text};
-use crate::table::printable;
 
 /// Runs the parsed command line.
 pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
@@ -103,6 +102,9 @@ fn dispatch(client: Client, output: ResultPrinter, cli: Cli) -> Result<(), Comma
     match cli.command {
         Command::Gateway(command) => gateway::run(&client, output, command),
         Command::Bulk(command) | Command::Twin(TwinCommand::Bulk(command)) => bulk(client, output, command),
+        Command::Twin(TwinCommand::Apply { file, run, cell }) => {
+            bulk::apply(&client.for_cell(cell), output, &file, run)
+        }
         Command::Twin(command) => twin::run(&client, output, command),
         Command::Site(command) => site::run(&client, output, command),
         Command::Config(ConfigCommand::Apply(arguments)) => config::apply(&client, output, &arguments),
@@ -121,7 +123,9 @@ fn dispatch(client: Client, output: ResultPrinter, cli: Cli) -> Result<(), Comma
         Command::Role(command) => automation::role(&client, output, command),
         Command::SignIn(command) => automation::sign_in(&client, output, command),
         Command::Person(command) => automation::person(&client, output, command),
-        Command::Device(command) => device(&client, output, command),
+        Command::Device(DeviceCommand::Put(device)) => azure::run(&client, output, AzureCommand::Device(device)),
+        Command::Device(DeviceCommand::Release { ids, all }) => release::run(&client, output, ids, all),
+        Command::Device(DeviceCommand::Swap(command)) => swap::run(&client, output, command),
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),
         Command::Node(command) => node::run(&client, output, command),
@@ -145,27 +149,5 @@ fn bulk(client: Client, output: ResultPrinter, command: BulkCommand) -> Result<(
     match command {
         BulkCommand::Export(arguments) => bulk::export(&client, &arguments),
         BulkCommand::Import { file, cell } => bulk::import(&client.for_cell(cell), output, &file),
-        BulkCommand::Apply { file, run, cell } => bulk::apply(&client.for_cell(cell), output, &file, run),
-    }
-}
-
-fn device(client: &Client, output: ResultPrinter, command: DeviceCommand) -> Result<(), CommandError> {
-    match (command.verb, command.register) {
-        (Some(DeviceVerb::Release { ids, all }), _) => release::run(client, output, ids, all),
-        (Some(DeviceVerb::Swap(command)), _) => swap::run(client, output, command),
-        // Refuse an id that is a verb, so that `twinctl device list` does not register a device named "list".
-        (None, Some(DeviceArgs { id, .. })) if is_verb(&id) => Err(CommandError::Usage(format!(
-            "devices are twins, so use `twinctl twin {id}`; to register a device with this id, use `twinctl device put {id}`"
-        ))),
-        (Some(DeviceVerb::Put(device)), _) => azure::run(client, output, AzureCommand::Device(device)),
-        (None, Some(device)) => {
-            if let Some(verb) = similar_device_verb(&device.id).filter(|_| output.may_ask() && preview::is_attended()) {
-                let id = printable(&device.id);
-                eprintln!("{id} looks like the verb `{verb}`; `twinctl device --help` lists the subcommands.");
-                change::confirm(&format!("Register a device with the id {id}?"))?;
-            }
-            azure::run(client, output, AzureCommand::Device(device))
-        }
-        (None, None) => Err(CommandError::Usage("expected the subcommand `put`, `replace` or `move`".to_owned())),
     }
 }

@@ -49,7 +49,7 @@ struct UpdatedTwinVersion {
 /// Carries out `twinctl twin ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: TwinCommand) -> Result<(), CommandError> {
     match command {
-        TwinCommand::Bulk(_) => unreachable!("`dispatch` runs the bulk commands"),
+        TwinCommand::Bulk(_) | TwinCommand::Apply { .. } => unreachable!("`dispatch` runs the bulk commands"),
         TwinCommand::Get { target } => output.document(&client.get(path(&target)?)?.body),
         TwinCommand::Put { target, body: argument, site, conditions, how } => {
             let body = with_site(body::read(&argument)?, site)?;

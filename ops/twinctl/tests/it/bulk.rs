@@ -72,7 +72,7 @@ fn unanswered_items_are_retried_and_refusals_reported() {
     let item = |id: &str| format!("{{\"id\":\"{id}\",\"desired\":{{\"n\":1.0}}}}");
     let file = ["a", "b", "", "c", "d", "e"].map(|id| if id.is_empty() { String::new() } else { item(id) }).join("\n");
     fs::write(operator.path("changes"), file).unwrap();
-    let ran = operator.run(&server.url(), &["apply", "changes"]);
+    let ran = operator.run(&server.url(), &["twin", "apply", "changes"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, "4 of 5 twins applied, 1 of them new\n"), "{ran:?}");
     assert!(ran.stderr.contains("line 4: c: twin-not-found: there is no twin c\n"), "{ran:?}");
     assert!(ran.stderr.ends_with("twinctl: 1 of 5 items failed: twin-not-found 1\n"), "{ran:?}");
@@ -97,10 +97,10 @@ fn stopped_conditional_run_prints_its_id_and_resumes_with_same_keys() {
     ]);
     let operator = Operator::new();
     fs::write(operator.path("changes"), items).unwrap();
-    let ran = operator.run(&server.url(), &["apply", "changes"]);
+    let ran = operator.run(&server.url(), &["twin", "apply", "changes"]);
     let (_, run) = ran.stderr.split_once("tail -n +2 changes | twinctl twin apply - --run ").unwrap();
     fs::write(operator.path("rest"), items.split_inclusive('\n').next_back().unwrap()).unwrap();
-    assert_eq!(operator.run(&server.url(), &["apply", "rest", "--run", run.trim()]).code, 0);
+    assert_eq!(operator.run(&server.url(), &["twin", "apply", "rest", "--run", run.trim()]).code, 0);
     let (both, lost, again) = (server.asked().body, server.asked().body, server.asked().body);
     assert!(lost.contains("\"idempotencyKey\":\"twinctl-") && both.ends_with(&lost), "{both}{lost}");
     assert_eq!(again, lost);
@@ -120,7 +120,7 @@ fn unreadable_line_stops_the_run_and_prints_resume_command() {
     let endless = "x".repeat(2 * 1024 * 1024);
     fs::write(operator.path("changes"), format!("{{\"id\":\"a\"}}\n\n{{\"id\":\"b\"}}\n{endless}\n{{\"id\":\"c\"}}\n"))
         .unwrap();
-    let ran = operator.run(&server.url(), &["apply", "changes"]);
+    let ran = operator.run(&server.url(), &["twin", "apply", "changes"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (2, "1 of 2 twins applied\n"), "{ran:?}");
     for said in [
         "changes: line 4: the line exceeds the limit of",
@@ -129,12 +129,12 @@ fn unreadable_line_stops_the_run_and_prints_resume_command() {
     ] {
         assert!(ran.stderr.contains(said), "{ran:?}");
     }
-    let ran = operator.run(&server.url(), &["apply", "changes", "--json"]);
+    let ran = operator.run(&server.url(), &["twin", "apply", "changes", "--json"]);
     let summary: Value = serde_json::from_str(ran.stdout.lines().last().unwrap()).unwrap();
     assert_eq!(summary, json!({"items": 2, "done": 1, "created": 0, "failed": 1, "stoppedAtLine": 4}));
     // Send the corrected remainder of the file.
     fs::write(operator.path("rest"), "{\"id\":\"c\"}\n").unwrap();
-    assert_eq!(operator.run(&server.url(), &["apply", "rest"]).code, 0);
+    assert_eq!(operator.run(&server.url(), &["twin", "apply", "rest"]).code, 0);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn arrays_and_multi_line_objects_are_read() {
     for text in [format!("[{a},\n{b},\n{c}\n]\n"), format!("[{a},{b},{c}]"), format!("{spread}\n{b}\n{c}\n")] {
         let server = Server::start([lines(&done(&["a", "b", "c"]))]);
         fs::write(operator.path("changes"), &text).unwrap();
-        let ran = operator.run(&server.url(), &["apply", "changes"]);
+        let ran = operator.run(&server.url(), &["twin", "apply", "changes"]);
         assert_eq!((ran.code, ran.stdout.as_str()), (0, "3 of 3 twins applied\n"), "{text}: {ran:?}");
         let sent: Vec<Value> = server.asked().body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!(sent, [&a, &b, &c].map(|item| serde_json::from_str::<Value>(item).unwrap()), "{text}");
@@ -167,7 +167,7 @@ fn truncated_file_is_refused_and_truncated_stdin_is_resumable() {
         let server = Server::start([]);
         fs::write(operator.path("changes"), &whole[..whole.len() - cut]).unwrap();
         for command in ["apply", "import"] {
-            let ran = operator.run(&server.url(), &[command, "changes"]);
+            let ran = operator.run(&server.url(), &["twin", command, "changes"]);
             assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
             assert!(ran.stderr.contains("changes: line ") && ran.stderr.contains("nothing was sent"), "{ran:?}");
         }
@@ -179,7 +179,7 @@ fn truncated_file_is_refused_and_truncated_stdin_is_resumable() {
     let server = Server::start([lines(&done(&["a", "b"])), lines(&done(&["c"]))]);
     fs::write(operator.path("changes"), &array[..array.len() - 5]).unwrap();
     let applied = command(&operator.path(""))
-        .args(["--url", &server.url(), "--token-file", "admin.token", "apply", "-"])
+        .args(["--url", &server.url(), "--token-file", "admin.token", "twin", "apply", "-"])
         .stdin(fs::File::open(operator.path("changes")).unwrap())
         .output()
         .unwrap();
@@ -188,7 +188,7 @@ fn truncated_file_is_refused_and_truncated_stdin_is_resumable() {
     let (_, from) = why.split_once("resume with: twinctl twin apply - with the input starting at byte ").unwrap();
     let from = from.lines().next().unwrap();
     fs::write(operator.path("rest"), &array[from.parse::<usize>().unwrap() - 1..]).unwrap();
-    assert_eq!(operator.run(&server.url(), &["apply", "rest"]).code, 0);
+    assert_eq!(operator.run(&server.url(), &["twin", "apply", "rest"]).code, 0);
     server.asked();
     assert_eq!(server.asked().body, format!("{c}\n"));
 }
@@ -199,7 +199,7 @@ fn invalid_json_is_reported_with_its_line() {
     let (server, operator) = (Server::start([lines(refused)]), Operator::new());
     let apply = |text: &str| {
         fs::write(operator.path("t.json"), text).unwrap();
-        operator.run(&server.url(), &["apply", "t.json"])
+        operator.run(&server.url(), &["twin", "apply", "t.json"])
     };
     let ran = apply("{\n  \"id\": \"a\",\n  \"tags\": {\n    \"n\": 1,\n  }\n}\n");
     assert!(ran.code == 2 && ran.stderr.contains("trailing comma in line 4; nothing was sent"), "{ran:?}");
@@ -233,7 +233,7 @@ fn ctrl_c_prints_progress_and_resume_command() {
     let operator = Operator::new();
     fs::write(operator.path("changes"), items).unwrap();
     let mut applying = command(&operator.path(""))
-        .args(["--url", &server.url(), "--token-file", "admin.token", "apply", "changes"])
+        .args(["--url", &server.url(), "--token-file", "admin.token", "twin", "apply", "changes"])
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
@@ -325,7 +325,7 @@ async fn retried_conditional_items_do_not_fail_their_own_precondition() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), None).await;
     let apply = |url: &str, file: &str| {
-        let mut applying = twinctl(url, dir.path(), &["apply", file]);
+        let mut applying = twinctl(url, dir.path(), &["twin", "apply", file]);
         let ran = tokio::task::block_in_place(|| applying.output().unwrap());
         (ran.status.code().unwrap(), String::from_utf8(ran.stdout).unwrap(), String::from_utf8(ran.stderr).unwrap())
     };
@@ -376,7 +376,7 @@ async fn import_apply_and_export_survive_node_restarts() {
         (0..TWINS).map(|n| json!({"id": format!("t-{n:05}"), "desired": {"n": n}}).to_string() + "\n").collect();
     fs::write(dir.path().join("twins"), items).unwrap();
     for what in ["import", "apply"] {
-        let mut importing = twinctl(&url, dir.path(), &[what, "twins", "--json"]);
+        let mut importing = twinctl(&url, dir.path(), &["twin", what, "twins", "--json"]);
         let importing = tokio::task::spawn_blocking(move || importing.output().unwrap());
         for _ in 0..2 {
             let commands = node.cluster().stats().commands;

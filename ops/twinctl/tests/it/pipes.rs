@@ -50,7 +50,7 @@ fn bulk_input_may_be_a_pipe_and_waiting_prints_a_notice() {
         let server = Server::start([lines("{\"id\":\"a\",\"status\":201}\n")]);
         let operator = Operator::new();
         make_pipe(&operator, "twins");
-        let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), &[command, "twins"]);
+        let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), &["twin", command, "twins"]);
         assert_eq!(waiting.says(), "twinctl: waiting for a writer on the pipe twins\n");
         fs::write(operator.path("twins"), "{\"id\":\"a\"}\n").unwrap();
         let said = waiting.done();

@@ -111,8 +111,8 @@ fn a_device_of_azures_sdk_gets_its_connection_string() {
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "HostName=127.0.0.1;DeviceId=lamp-7;SharedAccessKey=a2V5\n"));
     let asked = server.asked();
     assert_eq!((asked.line.as_str(), asked.body.as_str()), ("POST /api/v1/sites/s/mqtt-devices", r#"{"id":"lamp-7"}"#));
-    // `twinctl device` is the same command under a vendor-neutral name.
-    let plain = operator.run(&server.url(), &["device", "lamp-7", "--site", "s"]);
+    // `twinctl device put` is the same command under a vendor-neutral name.
+    let plain = operator.run(&server.url(), &["device", "put", "lamp-7", "--site", "s"]);
     assert_eq!((plain.code, plain.stdout.as_str()), (0, ran.stdout.as_str()));
     let asked_plain = server.asked();
     assert_eq!((asked_plain.line.as_str(), asked_plain.body.as_str()), (asked.line.as_str(), asked.body.as_str()));

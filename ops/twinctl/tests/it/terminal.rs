@@ -118,20 +118,6 @@ fn answering(node: &LiveNode, words: &str, typed: &str) -> (Option<i32>, bool) {
 }
 
 #[test]
-fn a_person_is_asked_before_a_mistyped_verb_registers_a_device() {
-    let node = LiveNode::start();
-    assert_eq!(answering(&node, "device lsit", "n"), (Some(1), true));
-    node.fail("twin get lsit", 1, "404");
-    assert_eq!(answering(&node, "device lsit", "y"), (Some(0), true));
-    node.succeed("twin get lsit");
-
-    for words in ["device lamp", "device put lisr", "device mvoe --yes"] {
-        assert_eq!(answering(&node, words, "n"), (Some(0), false), "{words}");
-    }
-    node.succeed("device relase");
-}
-
-#[test]
 fn yes_answers_the_prompts_of_all_commands() {
     let node = with_folder("../../examples/chain");
     let asks_without_yes = |words: &str| {

@@ -25,13 +25,14 @@ fn get_shows_the_named_item_until_it_is_deleted() {
 }
 
 #[test]
-fn a_guessed_verb_registers_no_device() {
+fn a_guessed_verb_or_a_bare_id_registers_no_device() {
     let node = LiveNode::start();
-    node.fail("device list", 2, "use `twinctl twin list`");
+    for words in ["list", "lamp", "add lamp", "lamp --site default", "--site default lamp"] {
+        node.fail(&format!("device {words}"), 2, "`twinctl device put ID` registers");
+    }
     node.fail("twin get list", 1, "404");
-    node.fail("device add lamp", 2, "`twinctl device put ID` registers");
-    assert_eq!(node.json("device put list")["id"], "list");
-    assert_eq!(node.json("device set lamp"), node.json("device lamp"));
+    node.fail("twin get lamp", 1, "404");
+    assert_eq!(node.json("device set list")["id"], "list");
 }
 
 #[test]
@@ -48,6 +49,7 @@ fn twin_has_the_bulk_commands() {
     std::fs::write(node.operator.path("twins"), r#"{"id":"t","tags":{"a":1}}"#).unwrap();
     std::fs::write(node.operator.path("patches"), r#"{"id":"t","tags":{"b":2}}"#).unwrap();
     node.succeed("twin import twins");
+    node.fail("apply patches", 2, "use `twinctl twin apply FILE`");
     node.succeed("twin apply patches");
     assert_eq!(node.json("twin export")["tags"], serde_json::json!({"a": 1, "b": 2}));
 }

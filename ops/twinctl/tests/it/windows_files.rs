@@ -33,7 +33,7 @@ fn bodies_scripts_and_bulk_files_are_sent_as_utf_8() {
             json("200 OK", "{}"),
         ),
         (&["import", "file"], item, result.clone()),
-        (&["apply", "file"], &format!("[\n{item}]\n"), result.clone()),
+        (&["twin", "apply", "file"], &format!("[\n{item}]\n"), result.clone()),
     ] {
         for bytes in saved(text) {
             fs::write(operator.path("file"), &bytes).unwrap();

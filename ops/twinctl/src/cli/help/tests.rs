@@ -66,7 +66,7 @@ fn help_lists_the_everyday_commands_first_and_hides_only_duplicates() {
     let program = command();
     let unlisted = program.get_subcommands().filter(|command| !listed.contains(&command.get_name()));
     let unlisted: Vec<_> = unlisted.map(|command| (command.get_name(), command.is_hide_set())).collect();
-    assert_eq!(unlisted, [("export", true), ("import", true), ("apply", true), ("manual", true)]);
+    assert_eq!(unlisted, [("export", true), ("import", true), ("manual", true)]);
     for name in GROUPS.iter().flat_map(|(_, names)| *names) {
         assert!(program.find_subcommand(name).is_some(), "{name}");
     }

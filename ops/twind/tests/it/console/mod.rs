@@ -107,7 +107,7 @@ fn operator_finds_unhealthy_store_and_patches_device_across_failover() {
     browser.follow("kassel");
     browser.shows("its router, internet connection or power is probably down");
     browser.run(LYON_IS_LATE);
-    browser.run("location.hash = '#/now'");
+    browser.run("location.hash = '#/stores'");
     browser.shows("2 of 2 stores need attention");
     browser.run("location.hash = '#/stores?why=late'");
     browser.shows("Stores with late devices");
