@@ -1,13 +1,12 @@
 //! Checks that the SDK exports every type in its functions' signatures, for programs that depend only on the SDK.
 
-pub use twin_gateway::redb;
 pub use twin_gateway::{
     Alarm, AppendError, AttachmentNo, Body, Boot, Class, ClientCertificate, Clock, Counters, Credentials,
     CredentialsError, CreditLeft, DeadLetter, DeadLetterId, DeadLetterPage, DecodeError, DesiredChange, DesiredChanges,
-    DirectoryDisk, Entropy, EntropyError, Gateway, GatewayHealth, GatewayId, GatewayName, GatewaySecret, GetError,
+    Entropy, EntropyError, Gateway, GatewayHealth, GatewayId, GatewayName, GatewaySecret, GetError,
     HealthError, HttpProxy, HttpProxyError, IdError, Identity, Incarnation, LOST_EVENT, Lan, ListedDeadLetter, Members, MethodAnswer, MethodCall,
     NodeList, NodeListError, NotAcked, NotReplayed, Number, OUTBOX_FILE, Office, Op, OpenError, OpenView, Options,
-    OutboxDisk, OutboxError, OutboxId, Outlook, Path, PointerError, Property, Receipt, Receipts, Refusal, ReplayError,
+    OutboxError, OutboxId, Outlook, Path, PointerError, Property, Receipt, Receipts, Refusal, ReplayError,
     Replayed, Report, ReportError, Reported, RuleViolation, SecretError, Section, Seq, Severity, SiteId, SourcePosition,
     Span, StateBody, Status, Stay, SystemClock, SystemEntropy, TraceBatch, TwinId, TwinLink, TwinView, Update, Value,
     Version, Versioned, ViewError, WaitingDevice, WallTime,

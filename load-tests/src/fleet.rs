@@ -125,7 +125,7 @@ impl GatewayFleet {
         for member in &self.members {
             for devices in member.devices.chunks(BATCH as usize) {
                 let report = |device: &TwinId| Report::new(device.clone(), self.documents.value(7));
-                member.gateway.report_many(devices.iter().map(report).collect()).await?;
+                member.gateway.report_all(devices.iter().map(report).collect()).await?;
             }
         }
         self.drained().await

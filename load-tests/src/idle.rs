@@ -148,7 +148,7 @@ fn fill(spec: &NodeSpec, scratch: &ScratchDirectory, twins: u32) -> anyhow::Resu
             (0..twins).map(|twin| TwinId::new(&format!("label-{twin}"))).collect::<Result<_, _>>()?;
         for ids in ids.chunks(BATCH) {
             let reports = ids.iter().map(|id| Report::new(id.clone(), document(DOCUMENT_BYTES, 1)));
-            gateway.report_many(reports.collect()).await?;
+            gateway.report_all(reports.collect()).await?;
         }
         gateway.drained().await?;
         gateway.shutdown().await;

@@ -45,14 +45,14 @@ fn request(method: &Method, path: &str, body: Option<&Value>) -> Request {
 
 impl NodeRestClient {
     pub(crate) fn new(http: SocketAddr, token: &str) -> anyhow::Result<Self> {
-        let once = Options { retry_for: Duration::ZERO, ..Options::new(format!("http://{http}").parse()?, token) };
+        let mut once = Options::new(format!("http://{http}").parse()?, token);
+        once.retry_for = Duration::ZERO;
         let client = |timeout| {
-            Client::new(Options {
-                connect_timeout: timeout,
-                answer_timeout: timeout,
-                stream_silence_max: timeout,
-                ..once.clone()
-            })
+            let mut options = once.clone();
+            options.connect_timeout = timeout;
+            options.answer_timeout = timeout;
+            options.stream_silence_max = timeout;
+            Client::new(options)
         };
         Ok(Self { client: client(TIMEOUT)?, patient: client(NO_TIMEOUT)?, token: token.to_owned() })
     }

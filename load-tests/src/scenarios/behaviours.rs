@@ -87,7 +87,7 @@ fn turns_per_s(bench: &BenchmarkContext, stage: &NodeWithFleet, code: &Value) ->
                     reported += devices.len() as f64;
                     let patch = Arc::new(twin_core::value::Value::deserialize(json!({ "n": before + reported }))?);
                     let reports = devices.iter().map(|device| Report::new(device.clone(), Arc::clone(&patch)));
-                    member.gateway.report_many(reports.collect()).await?;
+                    member.gateway.report_all(reports.collect()).await?;
                 }
             }
             stage.fleet.drained().await

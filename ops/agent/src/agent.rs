@@ -153,7 +153,7 @@ impl Agent {
         let pending_edits = self.twins.lock().pending_edits();
         json!({
             "pendingEdits": pending_edits,
-            "ignoredTimes": self.gateway.ignored_times(), "mergedReports": status.counters.coalesced,
+            "ignoredTimes": status.ignored_times, "mergedReports": status.counters.coalesced,
             "gateway": self.own_id.as_str(), "connected": status.connected, "twins": self.twins.lock().by_id.len() - 1,
             "backlog": status.backlog_messages, "deadLetters": status.dead_letters, "waiting": status.why_waiting(),
             "selfTest": self.health.self_test(), "unreadable": self.health.unreadable_values(),

@@ -57,7 +57,7 @@ pub(crate) fn track_revocation(agent: &Agent) -> bool {
     let mut twins = agent.twins.lock();
     // Read under the lock, so that an older status never overrides a newer one.
     let is_revoked = agent.gateway.session().is_none()
-        && (twins.is_revoked || agent.gateway.session_refusal().is_some_and(|(code, _)| code == "revoked"));
+        && (twins.is_revoked || agent.gateway.status().refusal.is_some_and(|(code, _)| code == "revoked"));
     if twins.is_revoked != is_revoked {
         twins.is_revoked = is_revoked;
         twins.is_site_unsaved = true;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
-use twin_gateway::redb::{
+use redb::{
     Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, StorageError, TableDefinition, WriteTransaction,
 };
 use twin_gateway::{Credentials, DirectoryDisk, OutboxDisk as _, SystemEntropy, TwinId};
@@ -169,7 +169,7 @@ impl TwinFile {
         let read = self.database()?.begin_read()?;
         let mut all = Vec::new();
         let table = match read.open_table(CODE) {
-            Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => return Ok(all),
+            Err(redb::TableError::TableDoesNotExist(_)) => return Ok(all),
             table => table?,
         };
         for row in table.iter()? {
@@ -192,7 +192,7 @@ impl TwinFile {
 
     fn meta(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
         match self.database()?.begin_read()?.open_table(META) {
-            Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => Ok(None),
+            Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
             table => Ok(table?.get(key)?.map(|value| value.value().to_vec())),
         }
     }

@@ -70,13 +70,12 @@ pub(crate) async fn wait_for_cluster(
 }
 
 fn client(bootstrap: &BootstrapOptions, url: &twin_client::Urls) -> Result<Client, twin_client::Error> {
-    Client::new(twin_client::Options {
-        ca: bootstrap.ca.clone(),
-        retry_for: std::time::Duration::ZERO,
-        connect_timeout: BOOTSTRAP_REQUEST_TIMEOUT,
-        answer_timeout: BOOTSTRAP_REQUEST_TIMEOUT,
-        ..twin_client::Options::new(url.clone(), bootstrap.token.as_str())
-    })
+    let mut options = twin_client::Options::new(url.clone(), bootstrap.token.as_str());
+    options.ca.clone_from(&bootstrap.ca);
+    options.retry_for = std::time::Duration::ZERO;
+    options.connect_timeout = BOOTSTRAP_REQUEST_TIMEOUT;
+    options.answer_timeout = BOOTSTRAP_REQUEST_TIMEOUT;
+    Client::new(options)
 }
 
 /// Polls all nodes until this node may join or create the cluster. `state` is the text after the name in an empty

@@ -87,10 +87,10 @@ impl Client {
             Some(file) => Some(read_ca(file)?),
             None => urls.any_https().then(system_ca).transpose()?,
         };
-        let user_agent = concat!("twinctl/", env!("CARGO_PKG_VERSION")).to_owned();
-        let defaults = Options::new(urls, &read_token(token_file)?);
-        let rest = twin_client::Client::new(Options { ca, user_agent, ..defaults })?
-            .retrying_handovers_for(HANDOVER_RETRY_TIME);
+        let mut options = Options::new(urls, &read_token(token_file)?);
+        options.ca = ca;
+        options.user_agent = concat!("twinctl/", env!("CARGO_PKG_VERSION")).into();
+        let rest = twin_client::Client::new(options)?.retrying_handovers_for(HANDOVER_RETRY_TIME);
         Ok(Self { rest, cell: None, probes: NodeProbes::default() })
     }
 

@@ -126,7 +126,8 @@ fn gateways(rest: &Client, args: &StoreArgs, folder: &Path) -> anyhow::Result<Ve
         check_id_is_free(rest, args, first.id.as_str())?;
     }
     let id = args.site.to_string();
-    let open = SiteSettings { enrolment: Some(Enrolment::Open), title: None };
+    let mut open = SiteSettings::default();
+    open.enrolment = Some(Enrolment::Open);
     let site = rest
         .site(&id)
         .transpose()

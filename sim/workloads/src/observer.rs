@@ -85,7 +85,8 @@ pub(crate) fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [
     let twin = |device| ObservedTwin { device, version: 1, may_skip: false, events: BTreeSet::new() };
     let twins = devices.iter().map(|device| (device.id.as_str(), twin(*device))).collect();
     let observer: &'static _ = Box::leak(Box::new(Mutex::new(Observer { twins, ..Observer::default() })));
-    let filter = EventFilter { prefix: Some(prefix.to_owned()), ..EventFilter::default() };
+    let mut filter = EventFilter::default();
+    filter.prefix = Some(prefix.to_owned());
     let events = retry("observing", || testbed.office.client().events(&filter, None));
     std::thread::spawn(move || {
         for notice in events.take_while(|_| !observer.lock().has_ended) {

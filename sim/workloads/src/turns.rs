@@ -122,7 +122,9 @@ fn check_counts(office: &Office, store: &str, devices: &[Device]) {
     let Comparison { adder, sum_error, own_error, mut failures } = last;
     // Include cleared alarms, because a twin's next successful turn clears the alarm.
     for cleared in [false, true] {
-        let filter = AlarmFilter { cleared, site: Some(store.to_owned()), ..AlarmFilter::default() };
+        let mut filter = AlarmFilter::default();
+        filter.cleared = cleared;
+        filter.site = Some(store.to_owned());
         let alarms = retry("listing alarms", || office.client().alarms(&filter).collect::<Result<Vec<_>, _>>());
         let failed = alarms.into_iter().filter(|alarm| alarm.name == "behaviour-failed");
         failures.extend(failed.map(|alarm| alarm.details.to_string()));

@@ -8,8 +8,10 @@ use ureq::tls::{Certificate, PemItem, parse_pem};
 use crate::limits::{ANSWER_BYTES_MAX, ANSWER_TIMEOUT, CONNECT_TIMEOUT, RETRY_FOR, STREAM_SILENCE_MAX};
 use crate::urls::Urls;
 
-/// The settings of a [`Client`](crate::Client).
+/// The settings of a [`Client`](crate::Client). Create them with [`Options::new`], then change the fields that you
+/// need.
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct Options {
     /// The nodes' URLs. Any node can serve any request.
     pub urls: Urls,

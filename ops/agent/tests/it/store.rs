@@ -42,7 +42,8 @@ impl Store {
         let (flags, dir) = (flags.iter().map(ToString::to_string).collect(), tempfile::tempdir().unwrap());
         let mut store = Self { agent: None, node: None, quic: free_local(), flags, dir };
         store.start_node();
-        let open = SiteSettings { enrolment: Some(Enrolment::Open), ..SiteSettings::default() };
+        let mut open = SiteSettings::default();
+        open.enrolment = Some(Enrolment::Open);
         store.client().put_site("s1", &open).unwrap();
         store.add_gateway("bs-1");
         store.restart_agent();
@@ -113,9 +114,11 @@ impl Store {
 
     pub(crate) fn client(&self) -> Client {
         let node = self.node.as_ref().unwrap();
-        let options = Options::new(node.http_url().parse().unwrap(), node.admin_token());
-        Client::new(Options { retry_for: TIMEOUT, connect_timeout: TIMEOUT, answer_timeout: TIMEOUT, ..options })
-            .unwrap()
+        let mut options = Options::new(node.http_url().parse().unwrap(), node.admin_token());
+        options.retry_for = TIMEOUT;
+        options.connect_timeout = TIMEOUT;
+        options.answer_timeout = TIMEOUT;
+        Client::new(options).unwrap()
     }
 
     /// Returns a raw HTTP client for the node's REST API.

@@ -9,7 +9,8 @@ use crate::store::Store;
 #[test]
 fn unknown_devices_are_bounded_and_block_no_registered_one() {
     let mut store = Store::start(&[]);
-    let registered = SiteSettings { enrolment: Some(Enrolment::Registered), ..SiteSettings::default() };
+    let mut registered = SiteSettings::default();
+    registered.enrolment = Some(Enrolment::Registered);
     store.client().put_site("s1", &registered).unwrap();
     // The agent must reconnect, because a session keeps the enrolment mode with which it was opened.
     store.restart_agent();

@@ -64,7 +64,8 @@ impl Shop {
 
     fn gateway(&self, credentials: &Credentials, state: &Path) -> Gateway {
         let node = self.world.node.quic_addr().to_string();
-        let options = Options { clock: self.clock.clone(), ..Options::new(node, credentials.clone(), state) };
+        let mut options = Options::new(node, credentials.clone(), state);
+        options.clock = self.clock.clone();
         Gateway::open(options).unwrap()
     }
 
@@ -248,8 +249,9 @@ async fn gateway_that_reconnects_first_after_an_outage_does_not_supersede_the_ot
     let (node, lines) = (shop.world.node.quic_addr(), [(); 2].map(|()| TestNetwork::new().unwrap()));
     let [g1, g2] = [0, 1].map(|at| {
         let (line, credentials) = (lines[at].to(node).unwrap().to_string(), shop.credentials(["g1", "g2"][at]));
-        Gateway::open(Options { clock: shop.clock.clone(), ..Options::new(line, credentials, states[at].path()) })
-            .unwrap()
+        let mut options = Options::new(line, credentials, states[at].path());
+        options.clock = shop.clock.clone();
+        Gateway::open(options).unwrap()
     });
     example(&g1, &stayed, 1.0).await;
     example(&g1, &moved, 1.0).await;

@@ -15,7 +15,10 @@ async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
     // The messages of an unregistered device stay in the outbox, which creates a backlog.
     store.client.put("sites/store", json!({"enrolment": "registered"})).expect(200);
     store.gateway.report(&TwinId::new("label").unwrap(), &json!({"n": 1})).await.unwrap();
-    let said = GatewayHealth { rssi_dbm: Some(-85), battery_percent: Some(42), on_battery: Some(true) };
+    let mut said = GatewayHealth::default();
+    said.rssi_dbm = Some(-85);
+    said.battery_percent = Some(42);
+    said.on_battery = Some(true);
     store.gateway.set_health(said).unwrap();
     let is_told = |site: &Value| {
         let status = &site["gateways"][0]["status"];

@@ -78,7 +78,7 @@ impl ReportAudit {
     async fn report(&self, numbers: Value) -> Result<Vec<Receipt>, ReportError> {
         let mut receipts = Vec::new();
         for (label, gateway) in &self.labels {
-            receipts.push(gateway.report_waiting(label, &json!({PROPERTY: numbers})).await?);
+            receipts.push(gateway.report(label, &json!({PROPERTY: numbers})).await?);
         }
         Ok(receipts)
     }

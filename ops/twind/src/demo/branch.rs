@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::value::{Number, Value};
-use twin_gateway::{Availability, Gateway, ReportError, Severity, UnknownValue};
+use twin_gateway::{Availability, Gateway, Report, ReportError, Severity, UnknownValue};
 
 use super::history::FridgeHistory;
 
@@ -77,7 +77,7 @@ impl Branch {
                 let reason = "the price is negative or not a number";
                 self.gateway.reject_desired(&change.twin, &path, change.version, reason).await?;
             } else if !change.ops.is_empty() && change.desired != Value::empty_object() {
-                self.gateway.report_value(&change.twin, change.desired).await?;
+                self.gateway.report_all(vec![Report::new(change.twin, change.desired)]).await?;
             }
         }
         Ok(())

@@ -147,7 +147,8 @@ impl Chain {
 
     fn open_branch(&self, index: usize) -> anyhow::Result<Branch> {
         let id = branch_id(index);
-        let settings = SiteSettings { title: Some(store_title(index)), enrolment: None };
+        let mut settings = SiteSettings::default();
+        settings.title = Some(store_title(index));
         let site = self.rest.put_site(&id, &settings)?;
         let twins = branch_twins(&id);
         // The gateway is created last, so if it exists, an earlier run has imported the twins. Skip the import then, to

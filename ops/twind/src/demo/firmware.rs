@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
-use twin_client::{ApiPath, ChangePlan, Client, Method, Request, RolloutOptions};
+use twin_client::{ApiPath, ChangePlan, Client, Method, Request};
 use twin_core::content::ContentId;
 
 use super::SITE;
@@ -24,15 +24,12 @@ pub(crate) fn roll_out(rest: &Client) -> anyhow::Result<()> {
     let path = ApiPath::new("content").segment(&id.to_string())?.query("name", FILE);
     rest.send(&Request::new(Method::PUT, path).body("application/octet-stream", image).repeatable())?;
 
-    let plan = ChangePlan {
-        id: ROLLOUT.to_owned(),
-        condition: Some(format!("site = '{SITE}' AND tags.kind = 'screen'")),
-        desired: Some(json!({"firmware": format!("content/{id}/{FILE}")})),
-        halt_rejected_percent: Some(2.0),
-        ..ChangePlan::default()
-    };
-    let mut options = RolloutOptions::default();
-    options.prefetch = Some(std::time::Duration::from_secs(30));
-    rest.start_change_with(&plan, &options)?;
+    let mut plan = ChangePlan::default();
+    plan.id = ROLLOUT.into();
+    plan.condition = Some(format!("site = '{SITE}' AND tags.kind = 'screen'"));
+    plan.desired = Some(json!({"firmware": format!("content/{id}/{FILE}")}));
+    plan.halt_rejected_percent = Some(2.0);
+    plan.prefetch = Some(std::time::Duration::from_secs(30));
+    rest.start_change(&plan)?;
     Ok(())
 }

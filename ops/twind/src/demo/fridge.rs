@@ -115,7 +115,8 @@ pub(crate) fn read(rest: &Client) -> Option<FridgeState> {
 
 /// Returns the open alarm of the warm fridge's watch. Does blocking I/O.
 pub(crate) fn open_alarm(rest: &Client) -> Result<Option<Alarm>, twin_client::Error> {
-    let filter = AlarmFilter { twin: Some(FRIDGE.to_owned()), ..AlarmFilter::default() };
+    let mut filter = AlarmFilter::default();
+    filter.twin = Some(FRIDGE.to_owned());
     let alarms: Vec<Alarm> = rest.alarms(&filter).collect::<Result<_, _>>()?;
     Ok(alarms.into_iter().find(|alarm| alarm.source == "rule"))
 }

@@ -208,8 +208,9 @@ fn client_manages_rules_alarms_and_reminders() {
     assert_eq!(client.definition(DefinitionKind::Rule, "warm").unwrap(), None);
 
     assert!(client.series("fridge-3").unwrap()[0].points.iter().any(|point| point.max > 8.0));
-    let reminder =
-        NewReminder { first: Some(Duration::from_mins(15)), payload: json!({"minutes": 20}), ..NewReminder::default() };
+    let mut reminder = NewReminder::default();
+    reminder.first = Some(Duration::from_mins(15));
+    reminder.payload = json!({"minutes": 20});
     client.put_reminder("fridge-3", "defrost", &reminder).unwrap();
     assert_eq!(client.reminders("fridge-3").unwrap()[0].payload, reminder.payload);
     client.delete_reminder("fridge-3", "defrost").unwrap();

@@ -96,7 +96,7 @@ async fn alarm_overtakes_backlog_over_tcp() {
         let text = Value::from(format!("{number}{long}").as_str());
         Report::new(shelf.clone(), Value::Object(Members::from([("long".into(), text)])))
     };
-    store.gateway.report_many((0..REPORTS).map(report).collect()).await.unwrap();
+    store.gateway.report_all((0..REPORTS).map(report).collect()).await.unwrap();
     let alarm = store.gateway.alarm(&shelf, "fire", Severity::Critical, &json!({})).await.unwrap();
     store.node_proxy.allow(ALLOWED_BYTES);
     tokio::time::timeout(TIMEOUT, alarm.acked()).await.expect("the alarm must overtake the backlog").unwrap();

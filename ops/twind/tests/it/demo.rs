@@ -196,7 +196,8 @@ fn demo_manager_has_six_fridges_with_a_week_of_readings_and_one_alarm_that_waits
         });
     }
     let alarms = |cleared| {
-        let filter = AlarmFilter { cleared, ..AlarmFilter::default() };
+        let mut filter = AlarmFilter::default();
+        filter.cleared = cleared;
         demo.rest.alarms(&filter).map(Result::unwrap).filter(|alarm| alarm.device_id.is_some()).collect::<Vec<_>>()
     };
     let open = alarms(false);

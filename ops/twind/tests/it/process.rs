@@ -93,14 +93,12 @@ impl Twind {
 
     fn client_with_timeout(&self, timeout: Duration) -> Client {
         let url = format!("{}://{}", if self.door.is_tls() { "https" } else { "http" }, self.door.addr);
-        let options = Options {
-            ca: self.door.is_tls().then(|| Ca::from_pem(self.ca_pem.as_bytes()).unwrap()),
-            retry_for: Duration::ZERO,
-            connect_timeout: timeout,
-            answer_timeout: timeout,
-            stream_silence_max: timeout,
-            ..Options::new(url.parse().unwrap(), self.token.as_str())
-        };
+        let mut options = Options::new(url.parse().unwrap(), self.token.as_str());
+        options.ca = self.door.is_tls().then(|| Ca::from_pem(self.ca_pem.as_bytes()).unwrap());
+        options.retry_for = Duration::ZERO;
+        options.connect_timeout = timeout;
+        options.answer_timeout = timeout;
+        options.stream_silence_max = timeout;
         Client::new(options).unwrap()
     }
 

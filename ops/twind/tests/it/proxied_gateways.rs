@@ -14,7 +14,7 @@ use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked};
 use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PROXIED_GATEWAYS_MAX};
 use twin_transports::link::Link;
 
-use crate::one_uplink::{Store, TIMEOUT, device, free_address, lan};
+use crate::one_uplink::{Store, TIMEOUT, device, free_address, lan, with_neighbour};
 use crate::raw_gateway::{RawGateway, credentials, hello, quic_addr};
 use crate::relay::{Relay, Tampering};
 use crate::simulator::Simulator;
@@ -31,7 +31,7 @@ async fn by_tcp() -> (Store, NodeProxy) {
     store.add(Lan::new(address.clone()), Some(node_proxy.addr));
     store.wait_for_link(1, &json!("tcp")).await;
     store.until("g1 holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
-    store.add(Lan { neighbours: vec![address], ..lan(2) }, Some(free_address("127.0.0.1")));
+    store.add(with_neighbour(lan(2), address), Some(free_address("127.0.0.1")));
     store.wait_for_link(2, &json!("via g1")).await;
     (store, node_proxy)
 }
@@ -68,7 +68,7 @@ async fn proxied_gateways_alarm_overtakes_its_backlog() {
         let text = Value::from(format!("{number}{long}").as_str());
         Report::new(shelf.clone(), Value::Object(Members::from([("long".into(), text)])))
     };
-    gateway.report_many((0..REPORTS).map(report).collect()).await.unwrap();
+    gateway.report_all((0..REPORTS).map(report).collect()).await.unwrap();
     // The alarm is raised after the backlog was queued, so it has to overtake the backlog.
     let alarm = gateway.alarm(&shelf, "fire", Severity::Critical, &json!({})).await.unwrap();
     node_proxy.allow(ALLOWED_BYTES);
@@ -81,7 +81,9 @@ async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
     let relay = Relay::to(address).await;
-    store.add(Lan { advertise: Some(relay.address.to_string()), ..Lan::new(address.to_string()) }, None);
+    let mut advertised = Lan::new(address.to_string());
+    advertised.advertise = Some(relay.address.to_string());
+    store.add(advertised, None);
     store.until("g1 holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     store.add(lan(2), None);
     store.wait_for_link(2, &json!("via g1")).await;
@@ -112,8 +114,7 @@ async fn report_applies_once_when_proxy_is_killed_before_ack() {
     let holder = simulator.start("1", &["--lan", &address.to_string(), "pump.csv"]);
     store.until("g0 holds the uplink", |site| site["uplink"]["holder"] == "g0").await;
     let relay = Relay::to(address).await;
-    let neighbours = vec![relay.address.to_string()];
-    store.add(Lan { neighbours, ..lan(1) }, Some(free_address("127.0.0.1")));
+    store.add(with_neighbour(lan(1), relay.address.to_string()), Some(free_address("127.0.0.1")));
     store.add(lan(2), None);
     store.wait_for_link(1, &json!("via g0")).await;
     store.wait_for_link(2, &json!("via g0")).await;

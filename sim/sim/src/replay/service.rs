@@ -133,7 +133,7 @@ impl Replay {
         Ok(Summary {
             rows: standing.rows,
             reported_now: standing.reported - before.reported,
-            ignored_times: gateway.ignored_times(),
+            ignored_times: gateway.status().ignored_times,
         })
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use twin_core::clock::Clock;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
-use twin_gateway::{DesiredChange, Gateway, MethodAnswer, MethodCall, Receipt, Report, ReportError, TwinLink};
+use twin_gateway::{DesiredChange, Gateway, MethodAnswer, MethodCall, Receipts, Report, ReportError, TwinLink};
 use twin_gateway_content::ContentCache;
 
 use super::device::{DesiredChangeResponse, Kind, SimulatedDevice};
@@ -183,7 +183,7 @@ impl SimulatedGateway {
 
         let begun = self.clock.monotonic();
         let count = reports.len() as u64;
-        match self.gateway.report_many(reports).await {
+        match self.gateway.report_all(reports).await {
             Ok(receipts) => self.time(begun, receipts),
             // Drop the batch, as a real gateway with a full outbox would. The devices measure again soon.
             Err(error) if error.is_full() => StoreCounters::add(&self.counts.refused_at_cap, count),
@@ -194,7 +194,7 @@ impl SimulatedGateway {
 
     /// Measures the latency of the acks in a background task. Skips the batch if `MEASURED_BATCHES_MAX` batches are
     /// already being measured.
-    fn time(&self, begun: Duration, receipts: Vec<Receipt>) {
+    fn time(&self, begun: Duration, receipts: Receipts) {
         let Ok(permit) = Arc::clone(&self.measured).try_acquire_owned() else { return };
         let counts = Arc::clone(&self.counts);
         let clock = Arc::clone(&self.clock);
@@ -218,17 +218,17 @@ impl SimulatedGateway {
         for (twin, verdict) in spoken {
             let (said, counter) = match verdict {
                 DesiredChangeResponse::Shows(patch) => {
-                    (self.gateway.report_value(&twin, patch).await, &self.counts.applied)
+                    (self.gateway.report_all(vec![Report::new(twin, patch)]).await.map(drop), &self.counts.applied)
                 }
                 DesiredChangeResponse::Acks(version) => {
-                    (self.gateway.ack_desired(&twin, version).await, &self.counts.applied)
+                    (self.gateway.ack_desired(&twin, version).await.map(drop), &self.counts.applied)
                 }
                 DesiredChangeResponse::Rejects { path, version, reason } => {
-                    (self.gateway.reject_desired(&twin, &path, version, reason).await, &self.counts.rejected)
+                    (self.gateway.reject_desired(&twin, &path, version, reason).await.map(drop), &self.counts.rejected)
                 }
             };
             match said {
-                Ok(_) => StoreCounters::add(counter, 1),
+                Ok(()) => StoreCounters::add(counter, 1),
                 Err(error) if error.is_full() => StoreCounters::add(&self.counts.refused_at_cap, 1),
                 Err(error) => return Err(error),
             }

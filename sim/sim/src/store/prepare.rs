@@ -13,8 +13,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A REST client that tries each node once, since a user is waiting at the terminal.
 pub fn rest_client(urls: &[String], token: &str, ca_pem: Option<&str>) -> anyhow::Result<Client> {
     let ca = ca_pem.map(|pem| Ca::from_pem(pem.as_bytes())).transpose().context("cannot read the node's CA")?;
-    let defaults = Options::new(urls.join(",").parse()?, token);
-    Ok(Client::new(Options { ca, retry_for: Duration::ZERO, answer_timeout: ANSWER_TIMEOUT, ..defaults })?)
+    let mut options = Options::new(urls.join(",").parse()?, token);
+    options.ca = ca;
+    options.retry_for = Duration::ZERO;
+    options.answer_timeout = ANSWER_TIMEOUT;
+    Ok(Client::new(options)?)
 }
 
 /// Creates a site's gateways and returns their credentials. Reuses the gateways of an earlier run.

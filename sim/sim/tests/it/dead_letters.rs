@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use redb::{Database, TableDefinition};
 use serde_json::{Value, json};
 use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::op::Op;
-use twin_gateway::redb::{Database, TableDefinition};
 use twin_gateway::{Body, Class, DeadLetter, Gateway, OUTBOX_FILE};
 
 const DEAD_LETTERS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("dead_letters");

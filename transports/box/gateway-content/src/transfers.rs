@@ -220,7 +220,7 @@ impl Transfers {
     async fn advertised(&mut self, shared: &CacheShared) -> Option<SocketAddr> {
         let bound = (*shared.address.lock())?;
         let given = shared.options.advertise.or(Some(bound.ip()).filter(|ip| !ip.is_unspecified()));
-        let given = given.or_else(|| shared.gateway.lan_address());
+        let given = given.or_else(|| shared.gateway.status().lan_address);
         if given.is_none() && self.route.is_none() {
             // Behind an HTTP proxy, the box may have neither a route to the node nor DNS for its name.
             let peer = shared.gateway.http_proxy().map_or_else(|| shared.options.node.clone(), ToString::to_string);

@@ -27,7 +27,7 @@ use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 use crate::outbox::format::{Class, Measurement, MeasurementDetail};
 use crate::patch::encode_patch;
 
-/// A report, for [`crate::Gateway::report_many`].
+/// A report, for [`crate::Gateway::report_all`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// The device.
@@ -55,7 +55,9 @@ impl Report {
         Self { twin, patch: patch.into(), source: None }
     }
 
-    /// Sets the report's position in its source.
+    /// Sets the report's position in its source, which is stored in the same commit. Positions must increase. The
+    /// report is sent only once it is durable, so if the application resumes reading the source from
+    /// [`crate::Gateway::position`] after a crash, each report takes effect once.
     #[must_use]
     pub fn at(mut self, source: impl Into<Arc<str>>, position: u64) -> Self {
         self.source = Some(SourcePosition { source: source.into(), position });
@@ -89,7 +91,7 @@ pub struct Observation {
     /// When the values were measured; `None` means now.
     ///
     /// A time before 2020, or more than five minutes ahead of the cluster's clock, is ignored and counted in
-    /// [`crate::Gateway::ignored_times`]. The report is then timestamped as if this field were `None`.
+    /// [`crate::Status::ignored_times`]. The report is then timestamped as if this field were `None`.
     pub measured_at: Option<WallTime>,
 }
 

@@ -223,11 +223,6 @@ impl Gateway {
         self.shared.core.lock().session.map(|session| session.number)
     }
 
-    /// Returns the IP address at which other gateways reach this one, while it listens for them; see [`crate::Lan`].
-    pub fn lan_address(&self) -> Option<std::net::IpAddr> {
-        self.shared.lan.as_ref()?.ip_address()
-    }
-
     /// Returns [`Extensions::http_proxy`].
     pub fn http_proxy(&self) -> Option<&HttpProxy> {
         self.shared.http_proxy.as_deref()
@@ -237,11 +232,6 @@ impl Gateway {
     /// a failover. Those devices remain [`TwinLink::Pending`].
     pub fn has_deferred_attaches(&self) -> bool {
         self.shared.core.lock().has_deferred_attaches()
-    }
-
-    /// Returns [`Status::refusal`] without iterating over all devices.
-    pub fn session_refusal(&self) -> Option<(String, String)> {
-        self.shared.core.lock().session_refusal.clone()
     }
 
     /// Returns a device's attachment state.
@@ -300,9 +290,9 @@ impl Gateway {
     /// Returns a snapshot of the gateway's status.
     pub fn status(&self) -> Status {
         let now = self.shared.clock.monotonic();
-        let (through, lan_failure) = self.shared.lan.as_ref().map_or_default(|lan| (lan.through(), lan.failure()));
         let status = self.shared.core.lock().status(now);
-        Status { through, lan_failure, ..status }
+        let Some(lan) = &self.shared.lan else { return status };
+        Status { through: lan.through(), lan_address: lan.ip_address(), lan_failure: lan.failure(), ..status }
     }
 
     /// The state shared by all parts of the gateway.

@@ -7,6 +7,7 @@ use twin_transports::frames::health::Health;
 /// Health data about the gateway's machine that the SDK cannot measure itself; see [`crate::Gateway::set_health`].
 /// `None` means unknown or not applicable. A *device's* battery and signal belong in its reported state instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GatewayHealth {
     /// Signal strength of the gateway's own uplink radio in dBm, from -200 to 50.
     pub rssi_dbm: Option<i16>,

@@ -29,10 +29,9 @@
 //!
 //! | case | instead of `report` |
 //! |---|---|
-//! | the patch is already a [`Value`] | [`Gateway::report_value`] |
-//! | a full outbox should delay the caller, not fail | [`Gateway::report_waiting`] |
-//! | a file or queue is replayed, and must resume after a crash | [`Gateway::report_at`] |
-//! | several reports must be queued atomically | [`Gateway::report_all`], or [`Gateway::report_many`] for a receipt each |
+//! | several reports must be queued atomically, or the patch is already a [`Value`] | [`Gateway::report_all`] |
+//! | a file or queue is replayed, and must resume after a crash | [`Gateway::report_all`] with [`Report::at`] |
+//! | a full outbox should delay the caller, not fail | set [`Options::wait_at_cap`] |
 //! | readings have their own time of measurement | [`Gateway::report_observations`] |
 //! | the rate is so high that building JSON costs too much | [`Gateway::update`], [`Gateway::update_all`] |
 //!
@@ -100,7 +99,9 @@ pub use crate::options::{Extensions, Options, TraceBatch};
 pub use crate::outbox::any_rows::outbox_rows_again;
 pub use crate::outbox::body::Body;
 pub use crate::outbox::dead_letters::{DeadLetter, DeadLetterId};
-pub use crate::outbox::disk::{DirectoryDisk, OUTBOX_FILE, OutboxDisk};
+pub use crate::outbox::disk::OUTBOX_FILE;
+#[doc(hidden)]
+pub use crate::outbox::disk::{DirectoryDisk, OutboxDisk};
 pub use crate::outbox::file::OutboxError;
 pub use crate::outbox::format::Class;
 pub use crate::receipt::{NotAcked, Receipt, Receipts};
@@ -109,8 +110,6 @@ pub use crate::status::{Counters, CreditLeft, Status, WaitingDevice};
 pub use crate::update::{Property, Update};
 /// The type of the request and response bodies of [`Gateway::ask_feature`].
 pub use bytes::Bytes;
-/// The database library of the outbox file, re-exported because [`OutboxDisk`] names its types.
-pub use redb;
 /// The span type passed to [`TraceBatch`].
 pub use tracing::Span;
 // Types from other crates that appear in this API, so that applications need not depend on those crates.

@@ -28,7 +28,7 @@ pub const COALESCE_MONITORED_FROM_PERCENT: u64 = 90;
 pub const COALESCE_MONITORED_FROM_SCARCITY: f64 = 0.5;
 /// Maximum number of adjacent reports that one report is merged with, which bounds the work per call.
 pub const COALESCE_NEIGHBOURS_MAX: usize = 64;
-/// Maximum number of messages per outbox row: enough for a `report_many` of one full batch.
+/// Maximum number of messages per outbox row: enough for a `report_all` of one full batch.
 pub const CHUNK_MESSAGES_MAX: usize = 256;
 /// Maximum size of a row with several messages. A larger message gets its own row.
 pub const CHUNK_BYTES_MAX: usize = 128 * 1024;

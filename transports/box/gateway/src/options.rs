@@ -19,6 +19,7 @@ pub type TraceBatch = Arc<dyn Fn(&tracing::Span) -> Option<String> + Send + Sync
 
 /// A gateway's configuration. Create it with [`Options::new`], then change the fields that you need.
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct Options {
     /// The node's address as `host:port`, or a comma-separated list of a cluster's nodes (see [`crate::NodeList`]).
     /// Host names are resolved again for each connection. The gateway tries all addresses, and connects to the active
@@ -29,6 +30,7 @@ pub struct Options {
     /// The directory of the outbox (`outbox.redb`), created if missing. Only one gateway can use it at a time.
     pub state_dir: PathBuf,
     /// Provides the outbox file instead of `state_dir`. Tests use this to inject a failing disk.
+    #[doc(hidden)]
     pub disk: Option<Arc<dyn OutboxDisk>>,
     /// The outbox's size limit (its cap), in bytes. At least [`crate::limits::OUTBOX_BYTES_MIN`]. Default: 64 MiB.
     pub outbox_bytes_max: u64,
@@ -40,7 +42,7 @@ pub struct Options {
     pub wait_at_cap: bool,
     /// Whether a message may be sent before its outbox write is durable. This hides the fsync latency, and avoids the
     /// fsync if the node acknowledges quickly. However, a message may then take effect although a crash loses its
-    /// outbox write, so `report_at` ignores this option. Default: `true`.
+    /// outbox write, so a report with a source position ignores this option. Default: `true`.
     pub send_before_durable: bool,
     /// The longest time that `report` and similar calls wait for a nearby but busy node to acknowledge a message before
     /// writing it to the outbox instead. The usual wait is four times the acknowledgement latency. With a higher value,

@@ -1,5 +1,6 @@
 //! The gateway's status, as shown to the application.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use twin_core::ids::{GatewayName, TwinId};
@@ -9,6 +10,7 @@ pub use crate::core::counters::Counters;
 
 /// A snapshot of a gateway's status.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct Status {
     /// Whether a session is open.
     pub connected: bool,
@@ -17,6 +19,8 @@ pub struct Status {
     /// The gateway that relays this session, if any; see [`crate::Lan`]. If that gateway forwards the session to a
     /// second relay, this field still names the first relay, whereas the node shows the second.
     pub through: Option<GatewayName>,
+    /// The IP address at which other gateways reach this one, while it listens for them; see [`crate::Lan`].
+    pub lan_address: Option<IpAddr>,
     /// Why the gateway cannot listen on its [`crate::Lan`] address: for example, the machine has no LAN address
     /// yet, or the port is in use. The gateway retries every second.
     pub lan_failure: Option<String>,
@@ -61,6 +65,9 @@ pub struct Status {
     pub flash_written_bytes: u64,
     /// The remaining flash budget, in bytes; `None` if there is no budget.
     pub flash_left_bytes: Option<u64>,
+    /// Number of implausible times of measurement that were ignored since the gateway was opened; see
+    /// [`crate::Observation::measured_at`].
+    pub ignored_times: u64,
     /// Counters since the gateway started.
     pub counters: Counters,
     /// Number of unacknowledged alarms in the outbox.
@@ -92,6 +99,7 @@ impl Status {
 
 /// A device whose messages or attachment are waiting for the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct WaitingDevice {
     /// The device.
     pub twin: TwinId,
@@ -104,6 +112,7 @@ pub struct WaitingDevice {
 /// A session's remaining flow-control credit, in bytes as counted by [`twin_transports::credit::cost`]. If
 /// `state_bytes` stays at zero, the node is overloaded, and messages wait in the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CreditLeft {
     /// Credit for state messages, in bytes.
     pub state_bytes: u64,

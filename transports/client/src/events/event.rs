@@ -10,6 +10,7 @@ use crate::problem::Problem;
 
 /// Selects events. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct EventFilter {
     /// Selects the events of this site.
     pub site: Option<String>,
@@ -76,6 +77,7 @@ pub enum Notice {
 
 /// A point in a stream where events are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Gap {
     /// Why events are missing: the node's reason (`restarted`, `too-old` or `unknown`), `lagged` if the client read too
     /// slowly, or `no-position` if a connection ended before the node sent an event id.

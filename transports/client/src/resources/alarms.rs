@@ -47,6 +47,7 @@ pub struct Alarm {
 
 /// Selects alarms. The default is all open ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AlarmFilter {
     /// Lists the recently cleared alarms instead of the open ones.
     pub cleared: bool,

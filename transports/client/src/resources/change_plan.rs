@@ -5,8 +5,10 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The plan for a change of many twins. Fields that are `None` use the node's default.
+/// The plan for a change of many twins. Start from `ChangePlan::default()`, and set fields. Fields that are `None` use
+/// the node's default.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
 pub struct ChangePlan {
     /// The change's id: 1 to 64 letters, digits, `.`, `_` and `-`. Repeating a plan with the same id starts it only
     /// once.
@@ -36,14 +38,6 @@ pub struct ChangePlan {
     pub at_least: Option<u64>,
     /// How long to wait for a wave's responses, in whole seconds.
     pub settle: Option<Duration>,
-}
-
-/// Options for rolling out firmware and other content, for
-/// [`Client::start_change_with`](crate::Client::start_change_with). Start from `RolloutOptions::default()`, and set
-/// fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RolloutOptions {
     /// If set, each wave's gateways first fetch the content that `desired` references. The value is the maximum time to
     /// wait for the gateways, in whole seconds.
     pub prefetch: Option<Duration>,
@@ -51,13 +45,6 @@ pub struct RolloutOptions {
     pub applied_if: Option<String>,
     /// A twin counts as rejected while it matches this condition.
     pub failed_if: Option<String>,
-}
-
-/// The gates between a change's waves, for [`Client::start_gated_change`](crate::Client::start_gated_change). Start
-/// from `WaveGates::default()`, which has no gates, and set fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct WaveGates {
     /// The soak time: the wait after a wave has met its thresholds. The thresholds are then checked again, and the next
     /// wave may start. Rounded up to whole seconds.
     pub soak: Option<Duration>,
@@ -88,7 +75,7 @@ pub enum Wave {
 
 impl ChangePlan {
     /// The body of `POST /changes`.
-    pub(super) fn body(&self, options: &RolloutOptions, gates: &WaveGates) -> Value {
+    pub(super) fn body(&self) -> Value {
         let method = self.method.as_ref().map(|ChangeMethod { name, payload, timeout }| {
             json!({ "name": name, "payload": payload, "timeoutSeconds": timeout.as_secs_f64() })
         });
@@ -106,11 +93,11 @@ impl ChangePlan {
             "halt": self.halt_rejected_percent.map(|percent| json!({ "rejectedPercent": percent })),
             "atLeast": self.at_least,
             "settle": self.settle.map(|settle| format!("PT{}S", settle.as_secs())),
-            "soak": gates.soak.map(|soak| format!("PT{}S", soak.as_nanos().div_ceil(1_000_000_000))),
-            "approve": gates.approve.then_some(true),
-            "prefetch": options.prefetch.map(|prefetch| format!("PT{}S", prefetch.as_secs())),
-            "appliedIf": options.applied_if,
-            "failedIf": options.failed_if,
+            "soak": self.soak.map(|soak| format!("PT{}S", soak.as_nanos().div_ceil(1_000_000_000))),
+            "approve": self.approve.then_some(true),
+            "prefetch": self.prefetch.map(|prefetch| format!("PT{}S", prefetch.as_secs())),
+            "appliedIf": self.applied_if,
+            "failedIf": self.failed_if,
         });
 
         if let Value::Object(members) = &mut body {
@@ -126,9 +113,8 @@ mod tests {
 
     #[test]
     fn gates_are_sent_only_if_set_and_a_soak_time_is_rounded_up() {
-        let body = |gates| ChangePlan::default().body(&RolloutOptions::default(), &gates);
-        assert_eq!(body(WaveGates::default()), json!({"id": ""}));
-        let gates = WaveGates { soak: Some(Duration::from_millis(500)), approve: true };
-        assert_eq!(body(gates), json!({"id": "", "soak": "PT1S", "approve": true}));
+        assert_eq!(ChangePlan::default().body(), json!({"id": ""}));
+        let plan = ChangePlan { soak: Some(Duration::from_millis(500)), approve: true, ..ChangePlan::default() };
+        assert_eq!(plan.body(), json!({"id": "", "soak": "PT1S", "approve": true}));
     }
 }

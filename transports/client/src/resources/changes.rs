@@ -5,7 +5,7 @@ use serde_json::Value;
 use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};
 use ureq::http::Method;
 
-use super::{ChangePlan, RolloutOptions, Update, WaveGates, found};
+use super::{ChangePlan, Update, found};
 use crate::limits::QUESTION_TIMEOUT;
 use crate::{ApiPath, Client, Error, Request};
 
@@ -104,24 +104,7 @@ impl Client {
     /// Starts a change, which then runs in the background. A different plan with an existing id is refused with
     /// `change-exists`.
     pub fn start_change(&self, plan: &ChangePlan) -> Result<Change, Error> {
-        self.start_change_with(plan, &RolloutOptions::default())
-    }
-
-    /// Starts a change like [`Self::start_change`], with options for firmware and other content.
-    pub fn start_change_with(&self, plan: &ChangePlan, options: &RolloutOptions) -> Result<Change, Error> {
-        self.start_gated_change(plan, options, &WaveGates::default())
-    }
-
-    /// Starts a change like [`Self::start_change_with`], with a soak time or approval between its waves. A change with
-    /// either gate is refused while any node in the cluster runs an earlier release.
-    pub fn start_gated_change(
-        &self,
-        plan: &ChangePlan,
-        options: &RolloutOptions,
-        gates: &WaveGates,
-    ) -> Result<Change, Error> {
-        let body = plan.body(options, gates);
-        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(body).repeatable())?.json()
+        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(plan.body()).repeatable())?.json()
     }
 
     /// Uploads the list of twins for a change whose plan sets [`ChangePlan::list`]. Only the `desired` and `tags` of

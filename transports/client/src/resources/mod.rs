@@ -18,7 +18,7 @@ mod twins;
 
 pub use alarms::{Alarm, AlarmFilter};
 pub use batch::{Batch, Updated};
-pub use change_plan::{ChangeMethod, ChangePlan, RolloutOptions, Wave, WaveGates};
+pub use change_plan::{ChangeMethod, ChangePlan, Wave};
 pub use changes::{Change, Counts, Listed, SiteCounts};
 pub use definitions::{Definition, DefinitionKind, RuleTest};
 pub use history::{HistoryEntry, SectionDiff};

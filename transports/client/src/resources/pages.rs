@@ -12,6 +12,7 @@ use crate::{ApiPath, Client, Error, Request};
 
 /// Selects the twins to list. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TwinFilter {
     /// Selects the twins of this site.
     pub site: Option<String>,

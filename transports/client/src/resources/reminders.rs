@@ -10,6 +10,7 @@ use crate::{Client, Error, Method, Request};
 
 /// A reminder to set. It needs `first`, `every` or both, which are rounded up to whole seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
 pub struct NewReminder {
     /// The time until the first firing. Defaults to `every`.
     pub first: Option<Duration>,

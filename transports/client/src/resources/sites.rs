@@ -57,6 +57,7 @@ pub struct SiteGateway {
 
 /// The settings of a site. Fields that are `None` are not sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct SiteSettings {
     /// The display name.
     #[serde(skip_serializing_if = "Option::is_none")]

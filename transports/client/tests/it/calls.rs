@@ -44,7 +44,9 @@ fn lists_questions_and_batches_go_through_all_their_parts() {
     let world = World::start();
     let (client, ids) = (world.client(), ["a", "b", "c", "d", "e"]);
     world.register(&ids);
-    let filter = TwinFilter { condition: Some("deviceId != 'b'".to_owned()), page_size: Some(2), site: None };
+    let mut filter = TwinFilter::default();
+    filter.condition = Some("deviceId != 'b'".to_owned());
+    filter.page_size = Some(2);
     let listed: Vec<String> = client.twins(&filter).map(|twin| twin.unwrap().device_id).collect();
     assert_eq!(listed, ["a", "c", "d", "e"]);
     assert_eq!(client.query::<Twin>("SELECT * FROM devices").map(Result::unwrap).count(), 5);
@@ -62,18 +64,16 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
     let world = World::start();
     world.register(&["a", "b"]);
     let client = world.client();
-    let plan = ChangePlan {
-        id: "prices".to_owned(),
-        condition: Some("site = 'default'".to_owned()),
-        desired: Some(json!({"price": 2})),
-        start_at: Some("2020-01-01T00:00:00Z".to_owned()),
-        waves: vec![Wave::Sites(vec!["default".to_owned()]), Wave::Percent(100.0)],
-        next_applied_percent: Some(98.0),
-        halt_rejected_percent: Some(2.0),
-        at_least: Some(1),
-        settle: Some(Duration::from_secs(3600)),
-        ..ChangePlan::default()
-    };
+    let mut plan = ChangePlan::default();
+    plan.id = "prices".into();
+    plan.condition = Some("site = 'default'".to_owned());
+    plan.desired = Some(json!({"price": 2}));
+    plan.start_at = Some("2020-01-01T00:00:00Z".to_owned());
+    plan.waves = vec![Wave::Sites(vec!["default".to_owned()]), Wave::Percent(100.0)];
+    plan.next_applied_percent = Some(98.0);
+    plan.halt_rejected_percent = Some(2.0);
+    plan.at_least = Some(1);
+    plan.settle = Some(Duration::from_secs(3600));
     client.start_change(&plan).unwrap();
     let change = until("two twins are pending", || {
         client.change("prices").unwrap().filter(|change| change.counts.unwrap().pending == 2)
@@ -83,13 +83,19 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
     assert_eq!(client.resume_change("prices").unwrap().state, ChangeState::Running);
     assert_eq!(client.revert_change("prices").unwrap().id, "prices-revert");
 
-    client.start_change(&ChangePlan { id: "list".to_owned(), list: true, ..ChangePlan::default() }).unwrap();
+    let mut from_list = ChangePlan::default();
+    from_list.id = "list".into();
+    from_list.list = true;
+    client.start_change(&from_list).unwrap();
     let listed = client.put_change_list("list", ["a", "none"].map(|id| (id.to_owned(), price(3)))).unwrap();
     assert_eq!((listed.refused, listed.faults[0].line), (1, 2));
     assert_eq!(client.cancel_change("list").unwrap().state, ChangeState::Cancelled);
 
-    let method = Some(ChangeMethod { name: "blink".to_owned(), payload: json!(3), timeout: Duration::from_secs(5) });
-    client.start_change(&ChangePlan { id: "calls".to_owned(), method, desired: None, settle: None, ..plan }).unwrap();
+    plan.id = "calls".into();
+    plan.method = Some(ChangeMethod { name: "blink".to_owned(), payload: json!(3), timeout: Duration::from_secs(5) });
+    plan.desired = None;
+    plan.settle = None;
+    client.start_change(&plan).unwrap();
     assert_eq!((client.changes().unwrap().len(), client.change("none").unwrap()), (4, None));
 }
 
@@ -97,7 +103,9 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
 fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_lost() {
     let world = World::start();
     let client = world.client();
-    let settings = SiteSettings { title: Some("Main Street".to_owned()), enrolment: Some(Enrolment::Open) };
+    let mut settings = SiteSettings::default();
+    settings.title = Some("Main Street".to_owned());
+    settings.enrolment = Some(Enrolment::Open);
     assert_eq!(client.put_site("store", &settings).unwrap().enrolment, Enrolment::Open);
     assert!(client.sites().any(|site| site.unwrap().title == settings.title));
     let credentials = Credentials::from_json(&client.add_gateway("store", "gw").unwrap()).unwrap();
@@ -137,8 +145,9 @@ fn over_tls_only_the_given_ca_is_trusted() {
     let options = world.options(&format!("https://127.0.0.1:{}", world.address().port()));
     assert!(matches!(Client::new(options.clone()), Err(Error::Invalid(_))));
     let trusting = |world: &World| {
-        let ca = Some(Ca::from_pem(world.node.ca_pem().as_bytes()).unwrap());
-        Client::new(Options { ca, ..options.clone() }).unwrap()
+        let mut options = options.clone();
+        options.ca = Some(Ca::from_pem(world.node.ca_pem().as_bytes()).unwrap());
+        Client::new(options).unwrap()
     };
     trusting(&world).put_twin("t", None, &price(1)).unwrap();
     let error = trusting(&other).twin("t").unwrap_err();
@@ -149,7 +158,9 @@ fn over_tls_only_the_given_ca_is_trusted() {
 fn an_answer_past_its_bound_is_an_error_and_a_token_is_never_shown() {
     let world = World::start();
     world.register(&["t"]);
-    let client = Client::new(Options { answer_bytes_max: 50, ..world.options(world.node.http_url()) }).unwrap();
+    let mut options = world.options(world.node.http_url());
+    options.answer_bytes_max = 50;
+    let client = Client::new(options).unwrap();
     assert!(matches!(client.twin("t"), Err(Error::Unreachable { cause: Cause::TooLarge, .. })));
     assert!(!format!("{client:?}").contains(world.node.admin_token()));
 }

@@ -93,8 +93,10 @@ fn a_refusal_that_will_not_pass_ends_a_stream() {
 fn a_filter_chooses_the_events() {
     let world = World::start();
     world.register(&["t", "other"]);
-    let (prefix, path) = (Some("t".to_owned()), Some("/desired/price".to_owned()));
-    let filter = EventFilter { prefix, path, condition: Some("site = 'default'".to_owned()), site: None };
+    let mut filter = EventFilter::default();
+    filter.prefix = Some("t".to_owned());
+    filter.path = Some("/desired/price".to_owned());
+    filter.condition = Some("site = 'default'".to_owned());
     let client = world.client();
     let events = client.events(&filter, None).unwrap();
     client.patch_twin("other", &price(7)).unwrap();

@@ -47,8 +47,11 @@ impl World {
     }
 
     pub fn options(&self, urls: &str) -> Options {
-        let options = Options::new(urls.parse().unwrap(), self.node.admin_token());
-        Options { retry_for: TIMEOUT, connect_timeout: TIMEOUT, answer_timeout: TIMEOUT, ..options }
+        let mut options = Options::new(urls.parse().unwrap(), self.node.admin_token());
+        options.retry_for = TIMEOUT;
+        options.connect_timeout = TIMEOUT;
+        options.answer_timeout = TIMEOUT;
+        options
     }
 
     /// Returns a client that connects directly to the node.

@@ -106,8 +106,9 @@ impl StoreBox {
         let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
         let state = tempfile::tempdir().unwrap();
         let clock = Arc::new(clock);
-        let options = Options::new(node.to_string(), credentials.clone(), state.path());
-        let gateway = Gateway::open(Options { clock: clock.clone(), ..options }).unwrap();
+        let mut options = Options::new(node.to_string(), credentials.clone(), state.path());
+        options.clock = clock.clone();
+        let gateway = Gateway::open(options).unwrap();
         Self { fridge: TwinId::new(name).unwrap(), credentials, state, clock, gateway }
     }
 
@@ -115,8 +116,9 @@ impl StoreBox {
         self.gateway.shutdown().await;
         // Delete the node addresses that the gateway has learned, or it would reconnect and end the outage.
         drop(std::fs::remove_file(self.state.path().join("nodes.json")));
-        let options = Options::new(node.to_string(), self.credentials.clone(), self.state.path());
-        self.gateway = Gateway::open(Options { clock: self.clock.clone(), ..options }).unwrap();
+        let mut options = Options::new(node.to_string(), self.credentials.clone(), self.state.path());
+        options.clock = self.clock.clone();
+        self.gateway = Gateway::open(options).unwrap();
     }
 
     async fn reboot(&mut self, node: SocketAddr) {

@@ -23,7 +23,12 @@ pub(in crate::commands) fn run(
 ) -> Result<(), CommandError> {
     let (AlarmArgs { name, twin, site, source, note }, action, done) = match command {
         AlarmCommand::List { cleared, site, twin, severity, unacknowledged, partial } => {
-            let filter = AlarmFilter { cleared, site, twin, severity, acknowledged: unacknowledged.then_some(false) };
+            let mut filter = AlarmFilter::default();
+            filter.cleared = cleared;
+            filter.site = site;
+            filter.twin = twin;
+            filter.severity = severity;
+            filter.acknowledged = unacknowledged.then_some(false);
             let heading = ["SITE", "TWIN", "ALARM", "SEVERITY", "OPENED", "STATE", "DETAILS"];
             let requests_left = Cell::new(ALARMS_DESCRIBED_MAX);
             let add = |table: &mut TextTable, alarm| add_row(table, describe(client, &alarm, &requests_left), alarm);

@@ -33,8 +33,10 @@ pub(in crate::commands) fn run(
         ReminderCommand::Put { twin, name, first, every, payload } => {
             let payload = serde_json::from_str(&body::read(payload.as_deref().unwrap_or("null"))?);
             let payload = payload.map_err(|error| CommandError::Usage(format!("--payload: {error}")))?;
-            let reminder =
-                NewReminder { first: first.map(Duration::from_secs), every: every.map(Duration::from_secs), payload };
+            let mut reminder = NewReminder::default();
+            reminder.first = first.map(Duration::from_secs);
+            reminder.every = every.map(Duration::from_secs);
+            reminder.payload = payload;
             let response = client.ask(reminder.request(&twin, &name)?)?;
             report(
                 output,

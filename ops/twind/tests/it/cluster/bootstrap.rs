@@ -54,7 +54,9 @@ impl Pods<'_> {
     }
 
     fn request(&self, request: Request) -> Value {
-        let client = Client::new(Options { retry_for: TIMEOUT, ..Options::new(self.urls().parse().unwrap(), TOKEN) });
+        let mut options = Options::new(self.urls().parse().unwrap(), TOKEN);
+        options.retry_for = TIMEOUT;
+        let client = Client::new(options);
         let response = client.unwrap().send(&request.repeatable());
         response.and_then(|response| response.json()).unwrap_or_else(|error| json!(error.to_string()))
     }

@@ -24,8 +24,9 @@ fn add(client: &Client, id: &str, added: i64) -> (i64, Update) {
 fn transfers_among_twins_keep_their_sum_when_the_leader_is_killed() {
     let mut three = Three::start();
     let urls: Vec<_> = three.members.iter().map(|member| member.process().ready["http"].as_str().unwrap()).collect();
-    let options = Options::new(urls.join(",").parse().unwrap(), &three.token);
-    let client = Client::new(Options { retry_for: Duration::from_secs(200), ..options }).unwrap();
+    let mut options = Options::new(urls.join(",").parse().unwrap(), &three.token);
+    options.retry_for = Duration::from_secs(200);
+    let client = Client::new(options).unwrap();
     let id = |number: usize| format!("t{}", number % TWINS);
     for number in 0..TWINS {
         client.put_twin(&id(number), None, &Update::desired(json!({"units": 100}))).unwrap();

@@ -5,7 +5,7 @@ use twin_gateway::Lan;
 
 use super::free_address;
 use super::network::Network;
-use super::store::{Store, device, lan, report};
+use super::store::{Store, device, lan, report, with_neighbour};
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
 use crate::tcp_proxy::NodeProxy;
@@ -28,11 +28,13 @@ async fn reports_apply_once_while_two_gateways_act_as_holder() {
     store.until("g0 holds the uplink", |site| site["uplink"]["holder"] == "g0").await;
     // g1 has no route to the node or to g2, so it can use only g0.
     let network = Network::default();
-    store.add(Lan { neighbours: vec![address], ..lan(1) }, Some(free_address("127.0.0.1")));
+    store.add(with_neighbour(lan(1), address), Some(free_address("127.0.0.1")));
     let own = free_address("127.0.0.3");
     let advertise = Some(network.wire_to(2, own).await.to_string());
     network.cut(&[1], &[2]);
-    store.add(Lan { advertise, ..Lan::new(own.to_string()) }, None);
+    let mut advertised = Lan::new(own.to_string());
+    advertised.advertise = advertise;
+    store.add(advertised, None);
     for gateway in 1..=2 {
         store.wait_for_link(gateway, &json!("via g0")).await;
         store.report(gateway, 1).await;

@@ -24,7 +24,7 @@ use twin_gateway::{Gateway, Lan, Options};
 use twin_testkit::ports::free_port;
 use twin_transports::limits::PROXIED_GATEWAYS_MAX;
 
-pub use self::store::{Store, TIMEOUT, device, lan};
+pub use self::store::{Store, TIMEOUT, device, lan, with_neighbour};
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
@@ -99,7 +99,7 @@ async fn gateway_without_route_to_node_connects_through_neighbour() {
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
     let nowhere = free_address("127.0.0.1");
-    store.add(Lan { neighbours: vec![address.to_string()], ..lan(2) }, Some(nowhere));
+    store.add(with_neighbour(lan(2), address.to_string()), Some(nowhere));
     store.report(2, 1).await;
     store.wait_for_link(2, &json!("via g1")).await;
     store.assert_reported(2, 1);
@@ -145,7 +145,7 @@ async fn unusable_lan_address_is_refused() {
     for (lan, word) in [
         (Lan::new("eth0"), "interface:NAME"),
         (Lan::new("10.0.3.11"), "host:port"),
-        (Lan { neighbours: vec!["http://x".into()], ..lan(1) }, "host:port"),
+        (with_neighbour(lan(1), "http://x".into()), "host:port"),
     ] {
         let mut options = Options::new(quic_addr(&store.node).to_string(), credentials.clone(), dir.path());
         options.lan = Some(lan);

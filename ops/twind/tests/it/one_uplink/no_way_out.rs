@@ -5,7 +5,7 @@ use twin_gateway::Lan;
 use twin_wires::PartitionKind;
 
 use super::free_address;
-use super::store::{Store, device, lan};
+use super::store::{Store, device, lan, with_neighbour};
 use super::wired::Wired;
 use crate::tcp_proxy::NodeProxy;
 
@@ -58,7 +58,7 @@ async fn gateway_reconnects_after_its_only_proxy_restarts() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2").to_string();
     store.add(Lan::new(address.clone()), None);
-    store.add(Lan { neighbours: vec![address.clone()], ..lan(2) }, Some(free_address("127.0.0.1")));
+    store.add(with_neighbour(lan(2), address.clone()), Some(free_address("127.0.0.1")));
     store.report(2, 1).await;
     store.restart(1, Lan::new(address)).await;
     store.report(2, 2).await;

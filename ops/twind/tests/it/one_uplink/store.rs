@@ -56,6 +56,12 @@ pub fn device(gateway: usize) -> TwinId {
     TwinId::new(&format!("d{gateway}")).unwrap()
 }
 
+/// Adds a gateway to try as a relay.
+pub fn with_neighbour(mut lan: Lan, address: String) -> Lan {
+    lan.neighbours.push(address);
+    lan
+}
+
 /// LAN settings with a separate loopback address for each gateway.
 pub fn lan(gateway: usize) -> Lan {
     Lan::new(format!("127.0.0.{}:0", gateway + 1))

@@ -30,7 +30,9 @@ impl Wired {
             let advertise = Some(wired.lan.wire_to(gateway, address).await.to_string());
             let node_proxy = NodeProxy::to(quic_addr(&wired.store.node));
             node_proxy.let_udp_pass();
-            wired.store.add(Lan { advertise, ..Lan::new(address.to_string()) }, Some(node_proxy.addr));
+            let mut advertised = Lan::new(address.to_string());
+            advertised.advertise = advertise;
+            wired.store.add(advertised, Some(node_proxy.addr));
             wired.node_proxies.push(node_proxy);
         }
         wired

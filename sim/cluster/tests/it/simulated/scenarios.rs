@@ -60,7 +60,8 @@ fn an_observer_is_told_of_a_gap_after_the_events_from_a_sites_old_cell() {
     scenario(Plan { cells: 2, ..Plan::default() }, |world| {
         let set_price =
             |price: u64| world.office.put("twins/label-1", json!({"site": "store-1", "desired": {"price": price}}));
-        let filter = EventFilter { path: Some("/desired/price".to_owned()), ..EventFilter::default() };
+        let mut filter = EventFilter::default();
+        filter.path = Some("/desired/price".to_owned());
         let observe = |after| world.office.at(2).client().events(&filter, after).unwrap();
         let mut events = observe(None);
         set_price(1);

@@ -2,6 +2,7 @@
 
 /// Counters since the gateway was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Counters {
     /// Messages added to the outbox.
     pub appended: u64,

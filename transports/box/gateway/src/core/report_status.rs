@@ -19,6 +19,7 @@ impl GatewayCore {
         Status {
             connected: self.session.is_some(),
             through: None,
+            lan_address: None,
             lan_failure: None,
             session: self.session.map(|session| session.number),
             refusal: self.session_refusal.clone(),
@@ -41,6 +42,7 @@ impl GatewayCore {
             disk_full: self.space.is_full(),
             flash_written_bytes: self.space.written_bytes(),
             flash_left_bytes: self.flash.left_bytes(),
+            ignored_times: self.ages.ignored_times(),
             counters: self.counters,
             credit: self.session.map(|_| self.credit_left()),
             backlog_alarms: self.twins.iter().map(|twin| twin.lanes[lane_of(Class::Alarm)].len() as u64).sum(),

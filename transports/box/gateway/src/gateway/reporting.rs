@@ -31,45 +31,14 @@ impl Gateway {
     /// retry delay, or waits if `Options::wait_at_cap` is set. Reports accepted earlier wait for the node's
     /// acknowledgement or for free space, whichever comes first.
     pub async fn report(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
-        self.report_value(twin, draft::value_of(patch)?).await
-    }
-
-    /// Like [`Gateway::report`], but takes the patch as this SDK's `Value`.
-    pub async fn report_value(&self, twin: &TwinId, patch: Value) -> Result<Receipt, ReportError> {
-        let drafts = self.draft_reports([Report::new(twin.clone(), patch)])?;
-        self.append_one(drafts, self.running.wait_at_cap).await
-    }
-
-    /// Like [`Gateway::report`], but waits for space if the outbox is full, regardless of `Options::wait_at_cap`.
-    pub async fn report_waiting(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
         let drafts = self.draft_reports([Report::new(twin.clone(), draft::value_of(patch)?)])?;
-        self.append_one(drafts, true).await
+        self.append_one(drafts).await
     }
 
-    /// Reports a patch, and stores its position in `source` in the same commit. Positions must increase. The report is
-    /// sent only once it is durable, so if the application resumes reading the source from [`Gateway::position`] after
-    /// a crash, each report takes effect once.
-    pub async fn report_at(
-        &self,
-        twin: &TwinId,
-        patch: &serde_json::Value,
-        source: &str,
-        position: u64,
-    ) -> Result<Receipt, ReportError> {
-        let drafts = self.draft_reports([Report::new(twin.clone(), draft::value_of(patch)?).at(source, position)])?;
-        self.append_one(drafts, self.running.wait_at_cap).await
-    }
-
-    /// Adds several reports to the outbox atomically and in order, and returns a receipt for each.
-    /// [`Gateway::report_all`] returns a single receipt instead.
-    pub async fn report_many(&self, reports: Vec<Report>) -> Result<Vec<Receipt>, ReportError> {
-        Ok(self.report_all(reports).await?.into_iter().collect())
-    }
-
-    /// Like [`Gateway::report_many`], but returns a single receipt for all reports.
+    /// Adds several reports to the outbox atomically and in order. Iterate over the result for a receipt for each.
     pub async fn report_all(&self, reports: Vec<Report>) -> Result<Receipts, ReportError> {
         let drafts = self.draft_reports(reports)?;
-        self.append(drafts, self.running.wait_at_cap).await
+        self.append(drafts).await
     }
 
     /// Like [`Gateway::report_all`], for reports with their own time of measurement, or with values that do not come
@@ -79,13 +48,7 @@ impl Gateway {
         for observation in observations {
             observation.draft(&self.shared.dictionary, &mut drafts)?;
         }
-        self.append(drafts, self.running.wait_at_cap).await
-    }
-
-    /// Returns how many implausible measurement timestamps were ignored since the gateway was opened; see
-    /// [`Observation::measured_at`].
-    pub fn ignored_times(&self) -> u64 {
-        self.shared.core.lock().ages.ignored_times()
+        self.append(drafts).await
     }
 
     /// Returns the current time by the cluster's clock, which the gateway uses to timestamp its messages. Once a node
@@ -114,13 +77,13 @@ impl Gateway {
     /// update is durable.
     pub async fn update(&self, update: Update) -> Result<Receipt, ReportError> {
         let drafts = self.draft_updates([update])?;
-        self.append_one(drafts, self.running.wait_at_cap).await
+        self.append_one(drafts).await
     }
 
     /// Adds several updates to the outbox atomically and in order.
     pub async fn update_all(&self, updates: Vec<Update>) -> Result<Receipts, ReportError> {
         let drafts = self.draft_updates(updates)?;
-        self.append(drafts, self.running.wait_at_cap).await
+        self.append(drafts).await
     }
 
     /// Returns the last position accepted for a source, or `None` if there is none. A position is durable once the call
@@ -169,7 +132,7 @@ impl Gateway {
         for (twin, version) in applied {
             drafts.add(twin, &draft::applied(version), &self.shared.dictionary);
         }
-        self.append(drafts, self.running.wait_at_cap).await
+        self.append(drafts).await
     }
 
     /// Reports that the device rejects the value that `version` of `desired` set at `path`.
@@ -210,21 +173,22 @@ impl Gateway {
 
     async fn append_body(&self, twin: &TwinId, body: &Body) -> Result<Receipt, ReportError> {
         let drafts = MessageDrafts::one(twin.clone(), body, &self.shared.dictionary);
-        self.append_one(drafts, self.running.wait_at_cap).await
+        self.append_one(drafts).await
     }
 
-    async fn append_one(&self, drafts: MessageDrafts, wait_at_cap: bool) -> Result<Receipt, ReportError> {
+    async fn append_one(&self, drafts: MessageDrafts) -> Result<Receipt, ReportError> {
         // One draft gives one receipt.
-        let receipts = self.append(drafts, wait_at_cap).await?;
+        let receipts = self.append(drafts).await?;
         receipts.into_iter().next().ok_or(ReportError::Append(AppendError::ShutDown))
     }
 
-    async fn append(&self, drafts: MessageDrafts, wait_at_cap: bool) -> Result<Receipts, ReportError> {
+    async fn append(&self, drafts: MessageDrafts) -> Result<Receipts, ReportError> {
         if drafts.items.is_empty() {
             // Nothing would be queued, so there is no commit to wait for.
             return Ok(Receipts { shared: Arc::clone(&self.shared), stamped: Vec::new() });
         }
 
+        let wait_at_cap = self.running.wait_at_cap;
         let mut drafts = Some(drafts);
         let AppendedMessages { stamped, promises } = loop {
             let taken = self.shared.until(|core, now| {

@@ -15,6 +15,7 @@ use crate::nodes::is_node;
 /// If the operator enables a shared uplink (`twinctl site put S --uplink one`), the gateways and the node elect a proxy
 /// to hold it. A gateway that finds no other gateway keeps its own connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Lan {
     /// Where to listen:
     ///

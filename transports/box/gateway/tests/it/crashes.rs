@@ -3,10 +3,22 @@
 use std::path::Path;
 
 use serde_json::json;
-use twin_gateway::{Gateway, OUTBOX_FILE, Options, Report};
+use twin_gateway::{Gateway, OUTBOX_FILE, Options, Receipts, Report, ReportError, TwinId, Value};
 use twin_testkit::until;
 
 use crate::node::{Node, World, id, within};
+
+/// Reports a patch with its position in a source.
+pub(crate) async fn report_at(
+    gateway: &Gateway,
+    twin: &TwinId,
+    patch: serde_json::Value,
+    source: &str,
+    position: u64,
+) -> Result<Receipts, ReportError> {
+    let patch: Value = serde_json::from_value(patch).unwrap();
+    gateway.report_all(vec![Report::new(twin.clone(), patch).at(source, position)]).await
+}
 
 /// Copies the outbox file as a crash at this moment would leave it, without a clean close.
 fn crash(from: &Path) -> tempfile::TempDir {
@@ -20,7 +32,8 @@ async fn durable_reports_survive_a_crash() {
     let world = World::new(true);
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
-    let offline = Options { node: "127.0.0.1:9".into(), ..node.options("g1", dir.path()) };
+    let mut offline = node.options("g1", dir.path());
+    offline.node = "127.0.0.1:9".into();
     let gateway = Gateway::open(offline).unwrap();
     let label = id("label-1");
     for n in 1..=50 {
@@ -43,8 +56,9 @@ async fn reports_made_while_connected_take_effect_once_across_crashes() {
     let (rounds, reports) = (5, 60);
     for round in 0..rounds {
         // A crashed gateway sends nothing more, so do not drain on shutdown.
-        let drain_timeout = std::time::Duration::ZERO;
-        let options = Options { coalesce: false, drain_timeout, ..node.options("g1", &state_dir) };
+        let mut options = node.options("g1", &state_dir);
+        options.coalesce = false;
+        options.drain_timeout = std::time::Duration::ZERO;
         let gateway = Gateway::open(options).unwrap();
         until("the session", || gateway.status().connected).await;
         for n in 1..=reports {
@@ -84,13 +98,14 @@ async fn source_resumed_from_its_position_applies_each_row_once() {
     let mut kept = Vec::new();
     let rows = 300;
     for _ in 0..6 {
-        let options = Options { coalesce: false, wait_at_cap: true, ..node.options("g1", &state_dir) };
+        let mut options = node.options("g1", &state_dir);
+        options.coalesce = false;
+        options.wait_at_cap = true;
         let gateway = Gateway::open(options).unwrap();
         let from = gateway.position("sensor.csv").unwrap_or(0);
         let upto = (from + 50).min(rows);
         for row in from + 1..=upto {
-            let patch: twin_core::value::Value = serde_json::from_value(json!({ "row": row })).unwrap();
-            gateway.report_many(vec![Report::new(label.clone(), patch).at("sensor.csv", row)]).await.unwrap();
+            report_at(&gateway, &label, json!({ "row": row }), "sensor.csv", row).await.unwrap();
         }
         let crashed = crash(&state_dir);
         // Stop the "crashed" gateway, so that it sends nothing more.
@@ -112,8 +127,8 @@ async fn repeated_source_position_is_refused_and_changes_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
-    gateway.report_at(&id("d"), &json!({"a": 1}), "s", 5).await.unwrap();
-    let error = gateway.report_at(&id("d"), &json!({"a": 2}), "s", 5).await.unwrap_err();
+    report_at(&gateway, &id("d"), json!({"a": 1}), "s", 5).await.unwrap();
+    let error = report_at(&gateway, &id("d"), json!({"a": 2}), "s", 5).await.unwrap_err();
     assert!(
         error.to_string().contains("position 5 of source \"s\" must be greater than the last stored position, 5"),
         "{error}"

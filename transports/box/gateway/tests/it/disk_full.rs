@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use redb::StorageBackend;
 use serde_json::json;
 use twin_faulty_disk::FaultyDisk;
-use twin_gateway::redb::StorageBackend;
 use twin_gateway::{AppendError, Gateway, OUTBOX_FILE, Options, OutboxDisk, Report, ReportError};
 use twin_testkit::until;
 use twin_visible_skip::skipped;
 
+use crate::crashes::report_at;
 use crate::node::{Node, World, id, within};
 
 /// How long a test waits to confirm that something does not happen.
@@ -38,12 +39,21 @@ impl OutboxDisk for Faulty {
 }
 
 fn options(node: &Node, disk: &FaultyDisk) -> Options {
-    Options { disk: Some(Arc::new(Faulty(disk.clone()))), ..node.options("g1", Path::new("/unused")) }
+    let mut options = node.options("g1", Path::new("/unused"));
+    options.disk = Some(Arc::new(Faulty(disk.clone())));
+    options
 }
 
 /// Points the options at an address where no node listens.
-fn offline(options: Options) -> Options {
-    Options { node: "127.0.0.1:9".into(), ..options }
+fn offline(mut options: Options) -> Options {
+    options.node = "127.0.0.1:9".into();
+    options
+}
+
+/// Makes the gateway shut down without draining its outbox.
+fn brief(mut options: Options) -> Options {
+    options.drain_timeout = Duration::ZERO;
+    options
 }
 
 type BlockedReportTask = tokio::task::JoinHandle<Result<(), ReportError>>;
@@ -133,7 +143,7 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
     // Messages that an ack alone cannot make durable are refused: a report with a source position, and a report for a
     // device whose attachment is not stored.
     for refused in [
-        gateway.report_at(&label, &json!({"n": 51}), "source", 500).await.unwrap_err(),
+        report_at(&gateway, &label, json!({"n": 51}), "source", 500).await.unwrap_err(),
         gateway.report(&id("new"), &json!({"n": 1})).await.unwrap_err(),
     ] {
         assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
@@ -142,7 +152,7 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
     disk.leave_room(None);
     within("the promise", found).await.unwrap().unwrap();
     within("all acks", gateway.drained()).await.unwrap();
-    gateway.report_at(&label, &json!({"n": 52}), "source", 501).await.unwrap();
+    report_at(&gateway, &label, json!({"n": 52}), "source", 501).await.unwrap();
     gateway.shutdown().await;
 }
 
@@ -150,8 +160,7 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
 async fn gateway_blocked_on_a_full_disk_shuts_down_and_reopens() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
-    let brief = Options { drain_timeout: Duration::ZERO, ..offline(options(&node, &disk)) };
-    let gateway = Gateway::open(brief).unwrap();
+    let gateway = Gateway::open(brief(offline(options(&node, &disk)))).unwrap();
     gateway.report(&id("label"), &json!({"n": 1})).await.unwrap();
     disk.leave_room(Some(0));
     let (_, waiting) = fill(&gateway).await;
@@ -187,7 +196,7 @@ async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
     let node = Node::start(World::new(true));
     for (reports, bytes) in [(0, 0), (1, 10), (7, 200), (400, 200), (700, 4_000)] {
         let disk = FaultyDisk::new();
-        let brief = || Options { drain_timeout: Duration::ZERO, ..offline(options(&node, &disk)) };
+        let brief = || brief(offline(options(&node, &disk)));
         let label = id(&format!("label-{reports}"));
         let gateway = Gateway::open(brief()).unwrap();
         for n in 1..=reports {
@@ -212,7 +221,7 @@ async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
         // This report needs a write, which may have to wait for free space.
         let last = tokio::spawn({
             let (gateway, label) = (gateway.clone(), label.clone());
-            async move { gateway.report_at(&label, &json!({"n": 999}), "source", 1).await.map(drop) }
+            async move { report_at(&gateway, &label, json!({"n": 999}), "source", 1).await.map(drop) }
         });
         // Give the report time to hit the full disk.
         let finds_out = until("the report has ended", || last.is_finished());
@@ -222,7 +231,7 @@ async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
         if let Err(refused) = within("an answer", last).await.unwrap() {
             assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
             until("reports are taken again", || !gateway.status().disk_full).await;
-            gateway.report_at(&label, &json!({"n": 999}), "source", 1).await.unwrap();
+            report_at(&gateway, &label, json!({"n": 999}), "source", 1).await.unwrap();
         }
         within("all acks", gateway.drained()).await.unwrap();
         assert!(node.world.reported(&label).contains("\"n\":999"));
@@ -289,7 +298,6 @@ async fn gateway_reopens_on_a_real_disk_filled_by_other_files() {
     };
     let node = Node::start(World::new(true));
     let (state, others) = (mounted.0.path().join("state"), mounted.0.path().join("others"));
-    let brief = |options| Options { drain_timeout: Duration::ZERO, ..options };
     let gateway = Gateway::open(brief(offline(node.options("g1", &state)))).unwrap();
     let label = id("label");
     gateway.report(&label, &json!({"n": 1})).await.unwrap();

@@ -37,7 +37,10 @@ async fn heartbeats_carry_backlog_load_link_power_and_signal() {
 
     gateway.report(&waits, &json!({"n": 1})).await.unwrap();
     until("an age that grows", || health().oldest_message_ms.is_some_and(|ms| ms >= 300)).await;
-    let said = GatewayHealth { rssi_dbm: Some(-71), battery_percent: Some(80), on_battery: Some(true) };
+    let mut said = GatewayHealth::default();
+    said.rssi_dbm = Some(-71);
+    said.battery_percent = Some(80);
+    said.on_battery = Some(true);
     gateway.set_health(said).unwrap();
     until("what was said", || {
         let health = health();
@@ -45,7 +48,8 @@ async fn heartbeats_carry_backlog_load_link_power_and_signal() {
     })
     .await;
     // An out-of-range value changes nothing, and the error names it.
-    let error = gateway.set_health(GatewayHealth { rssi_dbm: Some(-1000), ..said }).unwrap_err();
+    said.rssi_dbm = Some(-1000);
+    let error = gateway.set_health(said).unwrap_err();
     assert_eq!(error.to_string(), "rssi_dbm is -1000, but must be from -200 to 50");
     let before = node.world.heartbeat().unwrap().number;
     until("the next", || node.world.heartbeat().is_some_and(|heartbeat| heartbeat.number > before + 1)).await;

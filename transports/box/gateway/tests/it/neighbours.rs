@@ -20,8 +20,9 @@ fn options(node: &Node, neighbour: &TcpListener, dir: &Path) -> Options {
     let address = neighbour.local_addr().unwrap().to_string();
     let known = json!({"version": 1, "neighbours": [{"name": "g1", "address": address}], "holder": "g1"});
     std::fs::write(dir.join("neighbours.json"), known.to_string()).unwrap();
-    let lan = Some(Lan::new("127.0.0.1:0"));
-    Options { lan, ..node.options("g2", dir) }
+    let mut options = node.options("g2", dir);
+    options.lan = Some(Lan::new("127.0.0.1:0"));
+    options
 }
 
 fn open(node: &Node, neighbour: &TcpListener, dir: &Path) -> Gateway {

@@ -21,7 +21,9 @@ async fn silent() -> (UdpSocket, SocketAddr) {
 
 fn open(node: &Node, gateway: &str, dir: &Path, nodes: &[SocketAddr]) -> Gateway {
     let list = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    Gateway::open(Options { node: list, ..node.options(gateway, dir) }).unwrap()
+    let mut options = node.options(gateway, dir);
+    options.node = list;
+    Gateway::open(options).unwrap()
 }
 
 #[twin_sim_kernel::test]
@@ -158,7 +160,9 @@ fn invalid_node_list_is_refused_with_the_cause() {
     let _inside = runtime.enter();
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
-    let opened = Gateway::open(Options { node: "n1:8443,n2".into(), ..node.options("g1", dir.path()) });
+    let mut options = node.options("g1", dir.path());
+    options.node = "n1:8443,n2".into();
+    let opened = Gateway::open(options);
     let Err(error @ OpenError::Option { name: "node", .. }) = opened else { panic!("{opened:?}") };
     assert!(error.to_string().contains("invalid node address \"n2\" (the port is missing)"), "{error}");
     assert_eq!(dir.path().read_dir().unwrap().count(), 0, "nothing was written");

@@ -62,7 +62,7 @@ async fn disconnects_lose_and_duplicate_nothing() {
             let patch: twin_core::value::Value = serde_json::from_value(json!({ "round": round })).unwrap();
             Report::new(twin.clone(), patch)
         });
-        gateway.report_many(reports.collect()).await.unwrap();
+        gateway.report_all(reports.collect()).await.unwrap();
         if round % 10 == 0 {
             node.world.cut("g1");
             until("the cut", || gateway.status().counters.sessions >= round / 10).await;

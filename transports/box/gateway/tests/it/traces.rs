@@ -30,8 +30,8 @@ async fn traceparent_of_trace_batch_reaches_the_node() {
     trace::install(Box::new(RecordingTracer));
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
-    let options =
-        Options { trace_batch: Some(Arc::new(|_| Some(TRACEPARENT.to_owned()))), ..node.options("g1", dir.path()) };
+    let mut options = node.options("g1", dir.path());
+    options.trace_batch = Some(Arc::new(|_| Some(TRACEPARENT.to_owned())));
     let gateway = Gateway::open(options).unwrap();
 
     within("the ack", gateway.report(&id("label"), &json!({"on": true})).await.unwrap().acked()).await.unwrap();

@@ -67,7 +67,8 @@ async fn paths_beyond_the_dictionary_limit_are_delivered_even_after_a_restart() 
         let member = |key: usize| (format!("key-{device}-{key}"), json!(round * key));
         serde_json::Value::Object((0..600).map(member).collect())
     };
-    let offline = Options { node: "127.0.0.1:9".into(), ..node.options("g1", dir.path()) };
+    let mut offline = node.options("g1", dir.path());
+    offline.node = "127.0.0.1:9".into();
     let gateway = Gateway::open(offline).unwrap();
     for device in 0..5 {
         gateway.report(&id(&format!("d{device}")), &document(device, 1)).await.unwrap();
