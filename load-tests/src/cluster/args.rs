@@ -15,7 +15,7 @@ pub(crate) struct FailoverArgs {
     /// Number of additional gateways. Each has --devices devices, and sends one report after each fault
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub(crate) gateways: u32,
-    /// Let the additional gateways probe for packets above 1,452 bytes, as gateways of release 0.2.0 do
+    /// Let the additional gateways probe for packets above 1,452 bytes
     #[arg(long)]
     pub(crate) large_packets: bool,
     /// Run the nodes from this `twind` executable, for example an earlier release

@@ -45,7 +45,7 @@ impl Maps {
         Ok(maps)
     }
 
-    /// Like [`Self::parse`], but skips newer checks, which maps that an earlier release accepted may fail.
+    /// Like [`Self::parse`], but skips the checks that stored maps may fail.
     pub(crate) fn parse_stored(desired: &Object, site: &str) -> Result<Self, String> {
         let body: MapsBody = member("maps", desired.clone().into())?;
         let rules = body

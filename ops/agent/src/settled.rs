@@ -24,19 +24,19 @@ pub(crate) struct Settled {
     /// cut may have reset the device too.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     boot: String,
-    /// Whether the twin was stored by a release that kept no settled values.
+    /// Whether the twin was stored without settled values.
     #[serde(skip)]
     is_upgraded: bool,
 }
 
 impl Settled {
-    /// Returns the default for a twin that an earlier release stored without settled values.
+    /// Returns the default for a twin that is stored without settled values.
     pub(crate) fn upgraded() -> Self {
         Self { is_upgraded: true, ..Self::default() }
     }
 
-    /// Updates the values after they were loaded from the file: clears them if the machine has rebooted. After an
-    /// upgrade from a release without settled values, settles `existing` instead.
+    /// Updates the values after they were loaded from the file: clears them if the machine has rebooted. If the twin
+    /// was stored without settled values, settles `existing` instead.
     pub(crate) fn resume<'a>(&mut self, existing: impl Iterator<Item = (&'a String, &'a Value)>) {
         if std::mem::take(&mut self.is_upgraded) {
             existing.for_each(|(property, value)| self.insert(property, value));

@@ -113,7 +113,7 @@ pub(crate) struct LocalTwin {
     stale_members: BTreeSet<String>,
 }
 
-/// The default of `is_requested` for twins stored by earlier releases, which did not record why a twin was served.
+/// The default of `is_requested` for a stored twin that does not record why it is served.
 const fn requested_before_upgrade() -> bool {
     true
 }

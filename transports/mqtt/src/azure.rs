@@ -190,8 +190,7 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
 pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -> Payload {
     let with = |name: &'static str, body| JsonText::object([(name, body)].into_iter().chain(members.iter().cloned()));
     // Reserve one nesting level for the event that wraps the payload for observers. Keep the body as JSON only up to
-    // half the size limit, because earlier releases store some payloads as strings, in which every character may need
-    // an escape.
+    // half the size limit, so that it also fits as a string, in which every character may need an escape.
     let is_fit = |whole: &JsonText| whole.levels() < NESTING_MAX && whole.as_str().len() <= EVENT_BYTES_MAX / 2;
     let json = JsonText::parse(body, "message").ok().map(|body| with("body", body)).filter(is_fit);
     Payload::Text(json.unwrap_or_else(|| match std::str::from_utf8(body) {
@@ -203,7 +202,7 @@ pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -
 /// Converts a will for Azure's telemetry topic into a will for the plain `telemetry` event, and adds IoT Hub's marker
 /// `iothub-MessageType=Will`. Returns `None` for any other topic.
 ///
-/// The conversion lets the will carry a binary body, and lets nodes of earlier releases publish the will.
+/// The conversion lets the will carry a binary body.
 pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
     let AzureMessageKind::Telemetry { properties } = parse_topic(&will.topic, device)? else { return None };
     let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));

@@ -2,9 +2,6 @@
 //!
 //! A device may connect alternately with Azure's SDK and as a plain client, for example when an operator inspects it
 //! manually. Each dialect has its own subscriptions, independent of the other dialect's.
-//!
-//! When a node of an earlier release rewrites the twin, it drops the device's subscriptions, last activity, model and
-//! status reason. The device then receives nothing until it subscribes again.
 
 use mqtt_proto::QoS;
 use twin_core::numbers::Version;
@@ -19,8 +16,7 @@ const CONFIRMS: u32 = 1 << 1;
 const CALLS: u32 = 1 << 2;
 /// Subscription bit: the device subscribes to refusals.
 const REFUSALS: u32 = 1 << 3;
-/// The bit pattern for a session that exists but has no subscriptions. Earlier releases correctly read this value as no
-/// subscriptions.
+/// The bit pattern for a session that exists but has no subscriptions.
 const EMPTY: u32 = CONFIRMS;
 /// The number of subscription bits per dialect.
 const BITS: u32 = 4;
@@ -148,11 +144,7 @@ mod tests {
         assert_eq!((stored.session(plain), stored.session(azure)), (Some(Subscriptions::default()), None));
         assert_eq!(stored.with(None, plain), StoredSubscriptions::default());
         let calls = Subscriptions { calls: true, ..Subscriptions::default() };
-        assert_eq!(
-            stored.with(Some(calls), plain),
-            StoredSubscriptions(calls.to_bits(plain)),
-            "as earlier releases keep it"
-        );
+        assert_eq!(stored.with(Some(calls), plain), StoredSubscriptions(calls.to_bits(plain)), "the stored form");
     }
 
     #[test]

@@ -73,7 +73,7 @@ async fn open_upstream(
     match upstream.stream.read_buf(&mut answer).await? {
         0 => Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
-            "the active node closed the forwarding stream; its release may not support forwarded MQTT connections",
+            "the active node closed the forwarding stream without a response",
         )),
         _ => Ok((upstream, answer)),
     }

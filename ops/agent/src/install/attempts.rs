@@ -27,8 +27,8 @@ pub(super) enum InstallError {
     Failed(String),
 }
 
-/// The last desired value that an installer has tried to install for a twin, or has found installed. Files written by
-/// release 0.2.0 have only the first three fields.
+/// The last desired value that an installer has tried to install for a twin, or has found installed. A stored file may
+/// have only the first three fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attempt {
     pub(super) value: String,

@@ -101,7 +101,7 @@ impl<'a> TwinState<'a> {
 
         match last {
             Some(last) if last.value == self.value && !self.has_overwritten(&last) => {
-                // An attempt file of release 0.2.0 has no incarnation, and so counts as written before any restore.
+                // An attempt file without an incarnation counts as written before any restore.
                 let lineage = |incarnation: Incarnation| incarnation.get() / LINEAGE_SPAN;
                 let is_reported = self.is_reported
                     || last.is_reported && last.incarnation.map_or(0, lineage) == lineage(self.incarnation);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn released_attempt_files_count() {
+    fn attempt_files_with_only_three_fields_count() {
         for error in ["null", "\"no answer\""] {
             let file = format!(r#"{{"value": "new", "error": {error}, "is_reported": false}}"#);
             assert!(!installs(RESTORED_TWIN, Some(serde_json::from_str(&file).unwrap())));

@@ -6,8 +6,7 @@
 //! reads itself.
 //!
 //! **Invariant:** no command starts before the unit has read the request's last byte. Linux resets a connection that is
-//! closed with unread bytes, so a failed write or a reset proves that nothing has run, even with a unit of release
-//! 0.2.0.
+//! closed with unread bytes, so a failed write or a reset proves that nothing has run.
 
 use std::fs::File;
 use std::io::{BufRead as _, ErrorKind, Read as _, Write as _};
@@ -41,7 +40,7 @@ pub(super) struct RootRequest {
     pub(super) reserve_bytes: u64,
 }
 
-/// The root unit's response. Release 0.2.0 sends only the first two variants.
+/// The root unit's response.
 #[derive(Serialize, Deserialize)]
 enum RootResponse {
     Ok(()),

@@ -94,7 +94,7 @@ impl ServedTwins {
         }
 
         agent.health.expect_only("modbus ", units().map(check_name).collect());
-        // This check can fail only for maps that an earlier release has stored.
+        // This check can fail only for stored maps; see `parse_stored`.
         if let Err(error) = check_twins(buses) {
             agent.health.set("modbus maps", Err(error));
         }

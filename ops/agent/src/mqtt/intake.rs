@@ -393,7 +393,7 @@ fn has_twin(twins: &LocalTwins, id: &TwinId) -> bool {
 }
 
 /// Returns the values that a twin lacks and that are not known to be faulty. Only these may be reported from a stale
-/// message, since nodes of earlier releases treat every report as fresh.
+/// message, so that it never replaces a newer value.
 fn missing(parent: &Path, mut values: Object, twin: &LocalTwin) -> Object {
     values.retain(|key, value| {
         let path = parent.child(key);

@@ -20,7 +20,7 @@ pub(super) const ONLINE: &str = "online";
 pub(crate) struct Rule {
     /// The name of the map that this rule belongs to.
     pub(crate) map: String,
-    /// A key that is unique among the rules. Earlier releases stored a device's placeholders under it.
+    /// A key that is unique among the rules. A stored twin may have its device's placeholders under it.
     pub(super) key: String,
     /// The preset that the rule comes from, if any. A preset's topics also carry messages that the preset does not use.
     pub(super) preset: Option<String>,
@@ -100,8 +100,8 @@ impl Rule {
         self.commands.values().map(Template::prefix)
     }
 
-    /// Disables a map's `history` if another map reads the same list of readings on the same topic. Configurations
-    /// written for earlier releases used such a second map.
+    /// Disables a map's `history` if another map reads the same list of readings on the same topic. The readings would
+    /// otherwise be reported twice.
     pub(crate) fn share_lists(rules: &mut [Self]) {
         let others: Vec<_> = rules.iter().map(|rule| (rule.topic.as_str().to_owned(), rule.values.clone())).collect();
         for rule in rules {

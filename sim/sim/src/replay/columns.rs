@@ -134,8 +134,8 @@ impl RecordingColumns {
         self.marked(|name| !is_unnamed(name))
     }
 
-    /// The mark that the first release computed from a recording's header and first row. That release had no special
-    /// handling of unnamed columns or large integers.
+    /// The mark in the source name of a stored row count, computed from a recording's header and first row without
+    /// special handling of unnamed columns or large integers.
     pub(crate) fn first_mark(&self, first_row: &StringRecord) -> u64 {
         let mut members = Members::new();
         for (index, (name, cell)) in self.names.iter().zip(first_row).enumerate() {
@@ -227,8 +227,8 @@ pub(super) fn is_id(cell: &str) -> bool {
         && value(cell).is_some_and(|value| value.as_str().is_some())
 }
 
-/// The text that a row contributes to its recording's mark. Numeric strings are converted to numbers, which is how
-/// earlier releases reported them, so that the positions saved by those releases stay valid.
+/// The text that a row contributes to its recording's mark. Numeric strings are converted to numbers, as in the marks
+/// of stored positions.
 pub(super) fn text_of_mark(reported: &Value) -> String {
     let number_of = |name: &str, value: &Value| value.as_str().filter(|_| name != TIMESTAMP).and_then(number_of_text);
     match reported {
@@ -242,7 +242,7 @@ pub(super) fn text_of_mark(reported: &Value) -> String {
     }
 }
 
-/// The number that earlier releases parsed from a cell.
+/// The number that a cell counts as in a mark.
 fn number_of_text(text: &str) -> Option<Value> {
     if text.contains(['.', 'e', 'E']) { number(text).map(Value::Number) } else { unpadded(text) }
 }
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_padded_digits_hash_as_in_earlier_releases() {
+    fn zero_padded_digits_hash_as_numbers() {
         let object =
             |value: Value| Value::Object(Members::from([(TIMESTAMP.into(), "007".into()), ("v".into(), value)]));
         assert_eq!(text_of_mark(&object("007".into())), r#"{"timestamp":"007","v":7}"#);

@@ -8,8 +8,8 @@
 mod columns;
 mod error;
 mod feed;
-mod first_positions;
 mod kinds;
+mod migration;
 mod options;
 mod order;
 mod position;

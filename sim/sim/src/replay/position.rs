@@ -50,7 +50,7 @@ impl ReplayPosition {
         Self { rows, version: WHOLE, mark: short(mark) }
     }
 
-    /// Decodes a position. Returns `None` if the number is from a release that stored only the row count.
+    /// Decodes a position. Returns `None` if the number is only a row count.
     pub(super) fn read(number: u64) -> Option<Self> {
         let rows = number >> 32;
         let version = (number >> MARK_BITS) as u8;

@@ -68,8 +68,8 @@ impl Recording {
         })
     }
 
-    /// Rereads a newest-first recording in file order, as earlier releases replayed it. Returns `None` if the oldest
-    /// row comes first.
+    /// Rereads a newest-first recording in file order, to match a position that was stored in that order. Returns
+    /// `None` if the oldest row comes first.
     pub(super) fn newest_first(&self) -> Option<Result<Self, RecordingError>> {
         self.form.newest_first().map(|form| Self::read_through(&self.path, self.device.clone(), Arc::new(form)))
     }
@@ -131,7 +131,7 @@ impl Recording {
         self.beginnings.iter().enumerate().map(|(rows, mark)| format!("{}#{rows}-{mark:016x}", self.device))
     }
 
-    /// The source name that the first release gave the recording.
+    /// The source name under which a bare row count may be stored for the recording.
     pub(super) fn first_name(&self) -> Option<String> {
         self.first_mark.map(|mark| format!("{}#{mark:016x}", self.device))
     }

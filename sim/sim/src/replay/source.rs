@@ -6,7 +6,7 @@ use twin_core::ids::TwinId;
 use twin_gateway::Gateway;
 
 use super::error::ReplayError;
-use super::first_positions::LegacyReplayPositions;
+use super::migration::{LegacyReplayPositions, rows_among};
 use super::position::{ReplayPosition, ReportedRows};
 use super::recording::Recording;
 use super::recording_error::{RecordingError, Wrong};
@@ -50,7 +50,7 @@ impl ReplaySource {
         Ok(sources)
     }
 
-    /// Identifies a recording. Also returns the upgraded position, if the stored one is from the first release.
+    /// Identifies a recording. Also returns the upgraded position, if the stored one is only a row count.
     fn find(
         recording: Recording,
         position: &dyn Fn(&str) -> Option<u64>,
@@ -99,8 +99,8 @@ impl ReplaySource {
         }
 
         if was_replayed_from_newest(&recording, position, first) {
-            // An earlier release replayed this recording newest first, so it ended with the oldest row. Report the
-            // newest row again, so that the twin has the latest values.
+            // This recording was replayed newest first, so the replay ended with the oldest row. Report the newest row
+            // again, so that the twin has the latest values.
             let before = ReportedRows { rows: recording.rows().saturating_sub(1), next_torn: 0 };
             return Ok((Self { recording, name: free, before, position_before: None }, None));
         }
@@ -145,7 +145,7 @@ impl ReplaySource {
     }
 }
 
-/// Returns whether an earlier release replayed the whole recording in file order, newest row first.
+/// Returns whether the stored position shows that the whole recording was replayed in file order, newest row first.
 fn was_replayed_from_newest(
     recording: &Recording,
     position: &dyn Fn(&str) -> Option<u64>,
@@ -175,25 +175,6 @@ fn most_reported(
         }
     }
     Ok(most.map(|(name, reported)| (name.clone(), reported)))
-}
-
-/// Computes the position after the first `read` rows of a file. `read` includes rows without a measurement, because the
-/// first release counted them.
-fn rows_among(recording: &Recording, read: u64) -> Result<ReplayPosition, RecordingError> {
-    let mut rows = recording.read()?;
-    let mut position = ReplayPosition::behind(0, 0);
-    while rows.read() < read {
-        if rows.next().transpose()?.is_none() {
-            break;
-        }
-        if rows.read() <= read {
-            position = ReplayPosition::behind(rows.numbered(), rows.mark());
-        }
-    }
-    if rows.read() < read {
-        return Err(RecordingError::new(recording.path(), Wrong::Shrunk { rows: rows.read(), done: read }));
-    }
-    Ok(position)
 }
 
 #[cfg(test)]
@@ -312,7 +293,7 @@ mod tests {
         let (mut runs, newest_first) = (Runs::new(), "timestamp,v\n2026-01-03,3\n2026-01-02,2\n2026-01-01,1\n");
         let path = runs.folder.path().join("s.csv");
         std::fs::write(&path, newest_first).unwrap();
-        // Replay in file order, as an earlier release did.
+        // Replay in file order.
         let replayed = Recording::check(&path, None).unwrap().newest_first().unwrap().unwrap();
         let (name, mut rows) = (replayed.names().last().unwrap(), replayed.read().unwrap());
         let mut replay = |runs: &mut Runs| {
@@ -329,13 +310,13 @@ mod tests {
         assert!(runs.replay(newest_first).is_empty());
     }
 
-    /// The source names in this test are the names that the first release computed for these recordings.
+    /// The source names in this test are the names under which row counts are stored for these recordings.
     #[test]
-    fn positions_of_the_first_release_are_upgraded() {
+    fn stored_row_counts_are_upgraded() {
         let mut runs = Runs::new();
         let name = "s#9e0cc974b7e60809";
         runs.positions.insert(name.to_owned(), 3);
-        // The first release also counted the row that has no measurement.
+        // A row count includes the row that has no measurement.
         let reported = "timestamp,v\nt1,1\nt2,\nt3,3\n";
         assert!(runs.replay(reported).is_empty());
         assert_eq!(runs.positions[name], 3);
@@ -346,7 +327,7 @@ mod tests {
 
         let mut runs = Runs::new();
         runs.positions.insert("s#a607f881b14d09d0".to_owned(), 1);
-        assert_eq!(runs.replay(",timestamp,v\n0,t1,1\n1,t2,2\n"), ["2"], "that release reported the index");
+        assert_eq!(runs.replay(",timestamp,v\n0,t1,1\n1,t2,2\n"), ["2"], "the source name covers the index");
         runs.positions = [(name.to_owned(), 5)].into();
         let cut = runs.killed_after(0, reported).unwrap_err();
         assert!(matches!(cut.wrong(), Wrong::Shrunk { rows: 3, done: 5 }), "{cut}");

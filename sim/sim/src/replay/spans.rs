@@ -18,7 +18,7 @@ use crate::state_file;
 /// The name of the spans file in the state folder.
 const FILE: &str = "letters.json";
 
-/// The source name for letters that precede a device's first span. They come from a release that stored no spans.
+/// The source name for letters that precede a device's first span.
 const UNKNOWN: &str = "";
 
 /// A range of dead letters that belongs to the recording `source`. It extends from `from_letter` to the start of the
@@ -89,8 +89,8 @@ impl DeadLetterSpans {
             // If no row was reported during the last span, reopen it: other recordings may have produced letters since
             // it began.
             Some(last) => last.source != begin.source || last.from_row == done,
-            // The device has no spans. If its recording is partly reported, an older release began the replay, so open
-            // no span: the existing letters are of unknown origin, and are attributed to this recording.
+            // The device has no spans. If its recording is partly reported, the replay began without spans, so open no
+            // span: the existing letters are of unknown origin, and are attributed to this recording.
             None => begin.done.is_none(),
         }
     }

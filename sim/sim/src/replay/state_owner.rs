@@ -44,8 +44,7 @@ pub enum StateError {
         /// Whether that gateway belongs to another node.
         other_node: bool,
     },
-    /// The folder was written by a release that identified a node by its CA, and that CA differs from the CA in the
-    /// credentials.
+    /// The folder identifies its node only by a CA, and that CA differs from the CA in the credentials.
     #[error(
         "state directory {} was used with a different CA than the one in the credentials. If the node only got a new CA, remove the marker \
          file {}, and unsent reports will be delivered; if it is another node, use a different --state directory",

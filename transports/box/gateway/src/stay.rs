@@ -82,9 +82,8 @@ pub(crate) struct DeviceStays {
 }
 
 impl DeviceStays {
-    /// Restores the state from the outbox file. Earlier releases also stored other gateways' attachment numbers in
-    /// `saw`. Presenting such a number would take the device over, so `saw` is capped at this gateway's own attachment
-    /// number.
+    /// Restores the state from the outbox file. A stored `saw` may be another gateway's attachment number. Presenting
+    /// such a number would take the device over, so `saw` is capped at this gateway's own attachment number.
     pub(crate) fn load(saw: AttachmentNo, attached: Option<(Stay, AttachmentNo)>) -> Self {
         let ours = attached.map_or(AttachmentNo::default(), |(_, number)| number);
         Self { saw: saw.min(ours), attached, ..Self::default() }
@@ -415,7 +414,7 @@ mod tests {
 
     #[test]
     fn stay_of_an_earlier_boot_is_superseded_on_conflict() {
-        // The state as stored by an earlier release, with another gateway's attachment number in `saw`.
+        // A stored state with another gateway's attachment number in `saw`.
         let mut stays = DeviceStays::load(
             AttachmentNo::new(7),
             Some((Stay { boot: Boot::new(1), counter: 1 }, AttachmentNo::new(3))),

@@ -14,7 +14,7 @@ use crate::client::Delivery;
 const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
 /// Formats a batch as line protocol; `None` if no item yields a line. `readings` lists the names of all the sink's
-/// readings, or is `None` for a sink from an earlier release, whose fields get no type suffix.
+/// readings, or is `None` for a sink that is stored with untyped fields, which get no type suffix.
 pub(crate) fn lines(batch: &[Delivery], readings: Option<&[String]>) -> Option<String> {
     let mut out = String::new();
     for Delivery { site, sequence, item, .. } in batch {

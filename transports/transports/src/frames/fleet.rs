@@ -1,7 +1,6 @@
 //! Enrolment of boxes that have no credentials yet, and the method calls that carry tunnels.
 //!
-//! A box sends [`Enrol`] in place of a hello, gets one [`EnrolAnswer`], and closes the link. A node of an earlier
-//! release skips the frame.
+//! A box sends [`Enrol`] in place of a hello, gets one [`EnrolAnswer`], and closes the link.
 //!
 //! Tunnels use method calls, so that they are routed through standbys, cells and proxy gateways without a new protocol.
 //! Only one chunk is in flight at a time, so a tunnel cannot starve reports. The cost is two commits and a round trip

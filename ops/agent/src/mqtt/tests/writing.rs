@@ -168,7 +168,7 @@ fn a_colour_that_comes_back_with_more_members_is_confirmed() {
 }
 
 #[test]
-fn a_twin_of_an_earlier_release_keeps_its_topics_and_is_not_written() {
+fn a_twin_stored_without_settled_values_keeps_its_topics_and_is_not_written() {
     let mut world = World::new(json!({"preset": "tasmota"}));
     let stored = json!({"version": 2, "desired": {"POWER": true}, "reported": {"POWER": false}, "topics": {"m/0": {"name": "d"}}});
     *world.twin("d") = serde_json::from_value(stored).unwrap();

@@ -26,11 +26,11 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 struct NeighboursFileContent {
     version: u32,
-    /// The site for which the file is valid. Missing in files of earlier releases.
+    /// The site for which the file is valid. A file without it is valid for any site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     site: Option<StoredSite>,
     neighbours: Vec<StoredNeighbour>,
-    /// The last proxy. Missing in files of earlier releases.
+    /// The last proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     holder: Option<String>,
     #[serde(default)]
@@ -120,7 +120,7 @@ pub(super) struct NeighboursFile {
     /// The file's path; `None` if there is no state directory.
     path: Option<PathBuf>,
     site: StoredSite,
-    /// Whether the file records its site. A file from an earlier release lacks the site until it is rewritten.
+    /// Whether the file records its site. A file that does not is rewritten.
     names_site: bool,
     kept: StoredNeighbours,
 }
@@ -225,13 +225,13 @@ mod tests {
             std::fs::write(&path, damaged).unwrap();
             assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept(), StoredNeighbours::default());
         }
-        // The format of the first release that wrote this file.
+        // A file without any optional member.
         std::fs::write(&path, r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}]}"#).unwrap();
         assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept().neighbours, [neighbour("g1")]);
     }
 
     #[test]
-    fn file_is_valid_only_for_its_site_and_an_old_file_gets_the_site_added() {
+    fn file_is_valid_only_for_its_site_and_is_rewritten_if_it_names_none() {
         let dir = tempfile::tempdir().unwrap();
         let load = |id, product_key| NeighboursFile::load(Some(dir.path()), site(id, product_key));
         let earlier = r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}],"holder":"g1","epoch":7}"#;

@@ -62,7 +62,7 @@ pub enum OutboxError {
         /// The format version found in the file.
         found: u32,
     },
-    /// An older release wrote the outbox, in a format that is no longer supported.
+    /// The outbox's format is older than any that can be read.
     #[error(
         "the outbox {path} has format {found}, but this release reads only format {FORMAT_VERSION}: drain the outbox \
          with the release that wrote it, then move the file away to start a new outbox"

@@ -1,8 +1,8 @@
 //! The outbox's on-disk format. There is one table per kind of key. Rows are records, whose format evolves only by
 //! appending fields.
 //!
-//! Files of formats 2 and 3 are upgraded when they are first opened. Format 4 adds message timestamps; the times of
-//! messages written in earlier formats count as approximate.
+//! A file of format 3 is upgraded when it is first opened. Format 4 adds message timestamps; the times of messages
+//! written in format 3 count as approximate.
 
 use redb::TableDefinition;
 use serde::{Deserialize, Serialize};
@@ -38,11 +38,11 @@ pub(crate) const FLASH_KEY: &str = "flash";
 pub(crate) const DEAD_LETTERS_KEY: &str = "dead_letters";
 /// Key of the [`MachineBootsRow`] in [`META`].
 pub(crate) const BOOTS_KEY: &str = "boots";
-/// The current format version. Version 1 had a row per message, version 2 had no alarms, and version 3 had no times.
+/// The current format version.
 pub(crate) const FORMAT_VERSION: u32 = 4;
 /// The oldest supported format version. Opening upgrades such a file without rewriting its messages, since later
 /// versions only add content.
-pub(crate) const FORMAT_VERSION_MIN: u32 = 2;
+pub(crate) const FORMAT_VERSION_MIN: u32 = 3;
 
 record! {
     /// The outbox's format, identity and boot number.
@@ -177,8 +177,8 @@ record! {
     /// The state of a device that must survive a restart.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct TwinRow {
-        /// The number of this gateway's last attachment of the device. Earlier releases also stored other gateways'
-        /// attachment numbers here.
+        /// The number of this gateway's last attachment of the device. A stored row may instead hold another gateway's
+        /// attachment number.
         pub(crate) saw: AttachmentNo,
         /// This gateway's last attached `Stay`, and its attachment number.
         pub(crate) attached: Option<(Stay, AttachmentNo)> = None,

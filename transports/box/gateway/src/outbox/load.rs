@@ -62,7 +62,7 @@ impl Default for LoadedOutbox {
     }
 }
 
-/// Opens a table, or returns `None` if it is missing, as in a file from a release that did not use it.
+/// Opens a table, or returns `None` if it is missing.
 fn table<K: Key + 'static, V: redb::Value + 'static>(
     txn: &ReadTransaction,
     definition: TableDefinition<'_, K, V>,

@@ -33,7 +33,7 @@ struct StoredNodes {
     /// PEM text of the CA.
     ca: String,
     nodes: Vec<String>,
-    /// The highest owner order seen. Absent from files written by earlier releases.
+    /// The highest owner order seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<StoredOwner>,
 }
@@ -78,9 +78,9 @@ impl KnownNodes {
         &self.kept.nodes
     }
 
-    /// Records the nodes and the owner order from a welcome. If `nodes` is empty, as it is from a node of an earlier
-    /// release, the known nodes are kept. Returns whether anything changed and must be [saved](Self::save). A welcome
-    /// with a stale owner order changes nothing.
+    /// Records the nodes and the owner order from a welcome. If `nodes` is empty, as it is from a node that advertises
+    /// no addresses, the known nodes are kept. Returns whether anything changed and must be [saved](Self::save). A
+    /// welcome with a stale owner order changes nothing.
     pub(crate) fn update_known_nodes(
         &mut self,
         nodes: Vec<String>,
@@ -176,21 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn file_format_is_compatible_with_the_previous_release() {
-        #[derive(Deserialize, Serialize)]
-        struct Before {
-            version: u32,
-            ca: String,
-            nodes: Vec<String>,
-        }
+    fn a_file_without_an_owner_order_is_read() {
         let (dir, mine) = (tempfile::tempdir().unwrap(), credentials("s", "pk", "ca"));
-        let path = dir.path().join(NODES_FILE);
-        let mut known = KnownNodes::load(Some(dir.path()), "ca");
-        assert!(known.update_known_nodes(list(&["n1:1"]), owner(2), &mine));
-        known.save();
-        let before: Before = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-        assert_eq!((before.version, &*before.ca, &before.nodes), (VERSION, "ca", &list(&["n1:1"])));
-        std::fs::write(&path, serde_json::to_vec(&before).unwrap()).unwrap();
+        let stored = serde_json::json!({"version": VERSION, "ca": "ca", "nodes": ["n1:1"]});
+        std::fs::write(dir.path().join(NODES_FILE), stored.to_string()).unwrap();
         let known = KnownNodes::load(Some(dir.path()), "ca");
         assert_eq!((known.nodes(), known.owner(&mine)), (&*list(&["n1:1"]), OwnerOrder::default()));
     }
@@ -207,7 +196,7 @@ mod tests {
             !known.update_known_nodes(list(&["n1:1", "n2:1"]), owner(1), &mine),
             "nothing new is not written again"
         );
-        assert!(!known.update_known_nodes(Vec::new(), owner(1), &mine), "an earlier release tells nothing");
+        assert!(!known.update_known_nodes(Vec::new(), owner(1), &mine), "an empty list changes nothing");
         assert_eq!(KnownNodes::load(Some(dir.path()), "ca").nodes(), ["n1:1", "n2:1"]);
         assert!(KnownNodes::load(Some(dir.path()), "another").nodes().is_empty());
     }

@@ -202,8 +202,8 @@ fn stored_machine_boots_are_capped_and_dropped_once_no_message_needs_them() {
     assert_eq!(boots(&mut bench), 2, "the last that connected, and this one");
 }
 
-/// An outbox written by an agent of release d63ce038: a dead letter, then three reports, an event and an alarm from an
-/// outage. Run-length encoded: each run is a 16-bit length followed by the byte.
+/// An outbox of format 3: a dead letter, then three reports, an event and an alarm from an outage. Run-length encoded:
+/// each run is a 16-bit length followed by the byte.
 const FORMAT_3: &[u8] = include_bytes!("outbox-format-3.rle");
 
 #[test]

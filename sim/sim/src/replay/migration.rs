@@ -1,5 +1,4 @@
-//! Upgrades the positions saved by the first release, which stored only a row count, by adding a hash of the counted
-//! rows.
+//! Upgrades stored positions that are only a row count, by adding a hash of the counted rows.
 //!
 //! The outbox stores a new position only with the next report, so the upgraded positions are kept in a separate file.
 //! Without the hash, another recording with the same first row would be mistaken for the reported recording.
@@ -11,6 +10,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::position::ReplayPosition;
+use super::recording::Recording;
+use super::recording_error::{RecordingError, Wrong};
 use super::state_owner::StateError;
 use crate::state_file;
 
@@ -59,4 +60,23 @@ impl LegacyReplayPositions {
     pub(super) fn note(&mut self, source: &str, position: ReplayPosition) {
         self.0.insert(source.to_owned(), position.number());
     }
+}
+
+/// Computes the position after the first `read` rows of a file. `read` includes rows without a measurement, because a
+/// stored row count includes them.
+pub(super) fn rows_among(recording: &Recording, read: u64) -> Result<ReplayPosition, RecordingError> {
+    let mut rows = recording.read()?;
+    let mut position = ReplayPosition::behind(0, 0);
+    while rows.read() < read {
+        if rows.next().transpose()?.is_none() {
+            break;
+        }
+        if rows.read() <= read {
+            position = ReplayPosition::behind(rows.numbered(), rows.mark());
+        }
+    }
+    if rows.read() < read {
+        return Err(RecordingError::new(recording.path(), Wrong::Shrunk { rows: rows.read(), done: read }));
+    }
+    Ok(position)
 }
