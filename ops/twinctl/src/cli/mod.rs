@@ -35,7 +35,7 @@ pub(crate) use bulk::{BulkCommand, ExportArgs};
 pub(crate) use change::{ChangeCommand, ChangeStartArgs, DecimalMark};
 pub(crate) use config::{ConfigApplyArgs, ConfigCommand, Discard};
 pub(crate) use content::{ContentCommand, ContentPutArgs};
-pub(crate) use device::{DeviceCommand, DeviceSwapCommand};
+pub(crate) use device::{DeviceArgs, DeviceCommand, DeviceSwapCommand};
 pub(crate) use gateway::{AcceptArgs, GatewayCertificate, GatewayCommand};
 pub(crate) use people::{MuteCommand, MuteOwner, PersonCommand, SignInCommand};
 pub(crate) use readings::{CoverageArgs, CoverageCommand, MessagesCommand};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_client::limits::BATCH_READS_MAX;
 use twin_client::{
-    Ca, Cause, ChangeMethod, ChangePlan, ChangeState, Client, ConvergenceState, Enrolment, Error, Options,
-    SiteSettings, Twin, TwinFilter, Update, WaitFor, Wave,
+    Ca, Cause, ChangeMethod, ChangePlan, ChangeState, Client, ConvergenceState, Enrolment, Error, SiteSettings, Twin,
+    TwinFilter, Update, WaitFor, Wave,
 };
 use twin_gateway::{Credentials, Gateway, MethodAnswer, TwinId};
 use twin_testkit::blocking::until;

@@ -117,7 +117,7 @@ impl GatewayCore {
         }
     }
 
-    /// Handles a `Desired` frame. Ignores frames from an older leader than one already seen.
+    /// Handles a change of `desired`. Ignores changes from an older leader than one already seen.
     pub(crate) fn desired(&mut self, frame: Desired, now: Duration) {
         if frame.owner < self.owner {
             self.counters.stale_owner_frames += 1;

@@ -8,7 +8,6 @@ use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
-use twin_core::value::Value;
 
 use super::Gateway;
 use crate::core::admission::AppendError;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
-use twin_gateway::{Gateway, OUTBOX_FILE, Options, Receipts, Report, ReportError, TwinId, Value};
+use twin_gateway::{Gateway, OUTBOX_FILE, Receipts, Report, ReportError, TwinId, Value};
 use twin_testkit::until;
 
 use crate::node::{Node, World, id, within};

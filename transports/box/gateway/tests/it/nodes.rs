@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use tokio::net::UdpSocket;
 use twin_core::numbers::OwnerOrder;
-use twin_gateway::{Gateway, OpenError, Options};
+use twin_gateway::{Gateway, OpenError};
 use twin_testkit::until;
 
 use crate::node::{Node, World, id, within};

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::json;
 use twin_core::trace::{self, SpanExport, SpanKind, TraceContext, Tracer};
-use twin_gateway::{Gateway, Options};
+use twin_gateway::Gateway;
 
 use crate::node::{Node, World, id, within};
 

@@ -4,7 +4,7 @@ use serde_json::json;
 use twin_core::command::{StateBody, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_gateway::{Gateway, NotAcked, Options, Report, Update};
+use twin_gateway::{Gateway, NotAcked, Report, Update};
 
 use crate::node::{Node, World, id, within};
 
