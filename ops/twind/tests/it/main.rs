@@ -60,6 +60,7 @@ mod simulated_node;
 mod simulator;
 mod spans;
 mod stall;
+mod stored;
 mod tcp_proxy;
 mod trace_contents;
 mod traces;
