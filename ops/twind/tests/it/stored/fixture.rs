@@ -79,9 +79,9 @@ impl Fixture {
         Node::start_with(&self.path(directory), &flags)
     }
 
-    /// Starts the nodes on their data directories. The first node has the admin token.
-    pub fn start_nodes(&self) -> Vec<Node> {
-        self.manifest.nodes.iter().map(|(directory, flags)| self.start(directory, flags)).collect()
+    /// Starts the nodes on their data directories, each when the iterator reaches it. The first has the admin token.
+    pub fn start_nodes(&self) -> impl Iterator<Item = Node> {
+        self.manifest.nodes.iter().map(|(directory, flags)| self.start(directory, flags))
     }
 
     /// Restores the backup, and starts a node on the result.
@@ -111,6 +111,7 @@ impl Fixture {
             assert!(attempt < ATTEMPTS_MAX, "{}", lost.join("\n"));
         }
 
+        assert_eq!(get(node, "nodes", &node.twind.token).1["version"], 7);
         for (token, is_valid) in &self.manifest.tokens {
             assert_eq!(get(node, "twins/label", token).0, if *is_valid { 200 } else { 401 }, "{token}");
         }
