@@ -142,6 +142,9 @@ async fn a_faulty_box_and_an_offline_gateway_have_alarms_without_a_rule() {
     store.client.post("sites/store/gateways", json!({"name": "not-installed"})).expect(201);
     let self_test = json!({"selfTest": {"ok": false, "boxFailures": ["disk: full"]}});
     store.gateway.report(&id("g1@store"), &self_test).await.unwrap().acked().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    assert_eq!(store.client.get("alarms").json()["items"], json!([]), "the fault must last five minutes");
+    clock.advance(Duration::from_secs(300));
     assert_eq!(open_alarms(&store, &["box-fault"])[0]["details"], json!({"gateways": ["g1"], "reason": "disk: full"}));
     let problems = store.client.get("sites:summary?site=store").json()["sites"][0]["problems"].take();
     assert_eq!(members(&problems, "kind"), ["alarms", "box-faults", "partly-offline"]);
@@ -198,7 +201,7 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     clock.advance(Duration::from_secs(300));
     let alarms = || members(&world.client().get("alarms").json()["items"], "name");
     wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
-    // The twin `sleeper` disconnected before coverage was enabled, and must still be detected as offline.
+    // The twin `sleeper` disconnected before alarms were activated, and must still be detected as offline.
     clock.advance(Duration::from_hours(28));
     // The scheduler does not notice the clock jump, so patch the twin to make it check its deadline.
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);

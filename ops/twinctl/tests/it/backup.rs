@@ -34,7 +34,8 @@ pub(crate) fn node_that_says(body: Vec<u8>) -> String {
     node_that_ends_by(body, |_| ())
 }
 
-/// Starts a fake node that responds to one request with `body`, then passes the connection to `end`. Returns its URL.
+/// Starts a fake node that responds to the first request with `body`, and passes the connection to `end`. Later
+/// requests get an empty object. Returns its URL.
 pub(crate) fn node_that_ends_by(body: Vec<u8>, end: impl FnOnce(TcpStream) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -46,6 +47,11 @@ pub(crate) fn node_that_ends_by(body: Vec<u8>, end: impl FnOnce(TcpStream) + Sen
         // Ignore write errors: an interrupted client stops reading.
         let _ = stream.write_all(&body);
         end(stream);
+
+        for mut stream in listener.incoming().flatten() {
+            Received::read(&stream).unwrap();
+            stream.write_all(response_text("200 OK", "", Some("{}")).as_bytes()).unwrap();
+        }
     });
     url
 }

@@ -164,19 +164,16 @@ fn ids_of_a_list_come_from_a_file() {
 }
 
 #[test]
-fn long_id_list_is_one_request_or_split_for_a_node_without_ndjson() {
+fn long_id_list_is_one_request() {
     let changed = |added: u32| json("200 OK", &format!(r#"{{"added":{added},"removed":0,"total":5000}}"#));
-    let no_lines = crate::server::problem("415 Unsupported Media Type", "", r#"{"code":"unsupported-media-type"}"#);
-    let server = Server::start([changed(0), changed(5000), no_lines, changed(4000), changed(1000)]);
+    let server = Server::start([changed(0), changed(5000)]);
     let operator = Operator::new();
     fs::write(operator.path("ids"), (0..5000).map(|n| format!("l-{n}")).collect::<Vec<_>>().join("\n")).unwrap();
-    for bodies in [&[(1, 0), (2, 5000)][..], &[(1, 0), (1, 4000), (1, 1000)]] {
-        let ran = operator.run(&server.url(), &["site", "devices", "s", "--add", "ids"]);
-        assert_eq!(ran.stdout, "site s: 5000 added, 0 removed, 5000 on the list\n", "{ran:?}");
-        for lines_and_ids in bodies {
-            let body = server.asked().body;
-            assert_eq!((body.lines().count(), body.matches("l-").count()), *lines_and_ids);
-        }
+    let ran = operator.run(&server.url(), &["site", "devices", "s", "--add", "ids"]);
+    assert_eq!(ran.stdout, "site s: 5000 added, 0 removed, 5000 on the list\n", "{ran:?}");
+    for lines_and_ids in [(1, 0), (2, 5000)] {
+        let body = server.asked().body;
+        assert_eq!((body.lines().count(), body.matches("l-").count()), lines_and_ids);
     }
 }
 

@@ -123,12 +123,17 @@ fn demo_fails_over_after_kill_on_first_and_second_run() {
 #[test]
 fn demo_resumes_from_its_data_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let arguments = ["--nodes", "1", "--data-dir", dir.path().to_str().unwrap()];
-    let first = demo(&arguments);
+    // Retries with a longer run if the machine was too busy to acknowledge a report before the end.
+    let run = || {
+        let lasting =
+            |seconds| demo(&["--seconds", seconds, "--nodes", "1", "--data-dir", dir.path().to_str().unwrap()]);
+        ["6", "60"].into_iter().map(lasting).find(|stdout| figure(stdout, "acked") > 0.0).expect("an acked report")
+    };
+
+    run();
     assert!(dir.path().join("admin.token").exists() && dir.path().join("gateways/gw-01.json").exists());
     let credentials = std::fs::read(dir.path().join("gateways/gw-02.json")).unwrap();
-    let second = demo(&arguments);
-    assert!(figure(&first, "acked") > 0.0 && figure(&second, "acked") > 0.0, "{second}");
+    let second = run();
     assert!(second.trim_end().ends_with(" refused=0"), "{second}");
     assert_eq!(std::fs::read(dir.path().join("gateways/gw-02.json")).unwrap(), credentials);
 }

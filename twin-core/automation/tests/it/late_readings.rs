@@ -78,17 +78,13 @@ fn a_past_warm_spell_raises_one_alarm_that_ends_at_once() {
 }
 
 #[test]
-fn a_short_spell_or_one_without_coverage_raises_nothing() {
-    let mut short = covered(WARM_FOR);
-    let mut upgraded = Fridge::with_rule(WARM);
-    upgraded.wait(10 * HOUR);
-    for fridge in [&mut short, &mut upgraded] {
-        fridge.report(4);
-        for (temperature, minutes) in [(15, 300), (15, 290), (4, 280), (4, 200)] {
-            send(fridge, ReportOrigin::History, temperature, minutes * 60);
-        }
-        assert_eq!(fridge.sent(), [""; 0]);
+fn a_short_spell_raises_nothing() {
+    let mut fridge = covered(WARM_FOR);
+    fridge.report(4);
+    for (temperature, minutes) in [(15, 300), (15, 290), (4, 280), (4, 200)] {
+        send(&mut fridge, ReportOrigin::History, temperature, minutes * 60);
     }
+    assert_eq!(fridge.sent(), [""; 0]);
 }
 
 #[test]

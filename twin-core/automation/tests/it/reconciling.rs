@@ -136,21 +136,6 @@ fn a_persons_pending_edit_does_not_delay_reconciling() {
 }
 
 #[test]
-fn an_earlier_node_is_notified_of_flapping_only_once() {
-    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
-    for temperature in [9, 4].repeat(8) {
-        store.hear(temperature);
-        store.reconnect();
-    }
-    assert!(store.cell.open_alarms().contains(&"rule-flapping"));
-    store.twin.begin_sync();
-    let of_earlier_node = Assignment { alarms: None, flapping: Vec::new(), ..store.assignment() };
-    store.twin.assign(&store.site, Some(of_earlier_node));
-    store.wait(0);
-    assert_eq!(store.twin.queue.pending(), 0);
-}
-
-#[test]
 fn a_box_that_has_lost_the_device_does_not_repeat_its_overruled_firing() {
     let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
     store.hear(9);
@@ -294,7 +279,7 @@ fn an_agenda_without_rule_states_keeps_the_active_rule() {
 }
 
 #[test]
-fn a_twin_that_an_earlier_agent_has_saved_ends_its_active_rule() {
+fn a_twin_that_was_saved_without_its_optional_fields_ends_its_active_rule() {
     let mut store = cooling();
     let revision = store.twin.assigned().next().unwrap();
     let saved = json(&format!(

@@ -55,7 +55,19 @@ fn a_restore_wakes_twins_whose_rules_look_unchanged() {
 }
 
 #[test]
-fn definitions_without_their_optional_fields_open() {
-    let stored = rmp_serde::to_vec(&(1, 1, [0_u8; 0])).unwrap();
-    assert_eq!(rmp_serde::from_slice::<DefinitionSet>(&stored).unwrap(), DefinitionSet::first());
+fn definitions_stored_without_coverage_get_it_once_with_a_sweep() {
+    let sweeps = |stored: Vec<u8>| {
+        let mut set: DefinitionSet = rmp_serde::from_slice(&stored).unwrap();
+        let is_changed = set.enable_coverage();
+        assert!(!set.enable_coverage());
+        (is_changed, set.sweep_revision)
+    };
+    let no_definitions = [0_u8; 0];
+
+    assert_eq!(sweeps(rmp_serde::to_vec(&(5, 1, no_definitions)).unwrap()), (true, 6));
+    for (level, expected) in
+        [("Off", (true, 6)), ("Automatic", (true, 6)), ("Explicit", (true, 6)), ("Limits", (false, 1))]
+    {
+        assert_eq!(sweeps(rmp_serde::to_vec(&(5, 1, no_definitions, 0, level)).unwrap()), expected, "{level}");
+    }
 }

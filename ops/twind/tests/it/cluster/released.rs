@@ -97,8 +97,7 @@ impl Upgrade {
     /// Sends the behaviour its `number`th message, and checks that it has counted each message once.
     fn count(&self, number: u64) {
         let key = format!("Idempotency-Key: message-{number}");
-        let send =
-            || self.three.any().request_with("POST", "twins/counter/messages", Some(json!({"name": "add"})), &key);
+        let send = || self.three.any().request_with("POST", "twins/counter/messages/add", Some(json!({})), &key);
         wait_for("the message is accepted", send, |(status, _)| *status < 300);
         wait_for("the behaviour counts", || self.get("twins/counter/behaviour"), |view| view["state"] == number);
     }
