@@ -114,6 +114,8 @@ twin_core::requests! {
         MqttSites(CellId) -> BTreeSet<SiteId>,
         /// Asks a node for the newest Raft membership in its replica of a further cell.
         Voters(CellId) -> NewestVoters,
+        /// Asks a node to confirm that it runs this release, and optionally to raise its state file's format.
+        PrepareVersion { raises_format: bool } -> (),
     }
 }
 
@@ -174,6 +176,9 @@ impl NodeHandle {
     pub(super) async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
             MemberRequest::RaiseFormat => respond::<member_request::RaiseFormat>(&Ok(())),
+            MemberRequest::PrepareVersion { raises_format } => {
+                respond::<member_request::PrepareVersion>(&self.prepare_version(raises_format).await)
+            }
             MemberRequest::Zone { replica, zone } => {
                 respond::<member_request::Zone>(&self.registry.node_table().set_zone(replica, zone).await)
             }

@@ -201,7 +201,7 @@ impl NodeHandle {
         let life = leading_bytes(&random_bytes(&*options.random));
         let settle = || async {
             directory.node_table().settle(&me, life, clock.wall()).await?;
-            directory.node_table().raise_version().await
+            if self.other_nodes().is_empty() { self.raise_version().await } else { Ok(()) }
         };
         retry_while_disk_is_full(budgets, settle).await.map_err(StartError::Founding)?;
 

@@ -14,7 +14,7 @@ use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
 const ON: &str = "coverage is on: values expire, and lapses, late readings and directly connected devices raise alarms";
-const OFF: &str = "coverage or limits are off until the active node is upgraded";
+const OFF: &str = "coverage or limits are off until the active node is upgraded; to see which alarms will open then, run `coverage enable --dry-run` with that node's release of twinctl";
 
 pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageArgs) -> Result<(), CommandError> {
     if let Some(CoverageCommand::Enable { .. }) = arguments.command {

@@ -2,6 +2,7 @@
 
 use twin_core::record;
 use twin_core::refusal::Refusal;
+use twin_storage::consensus::ReplicaId;
 use twin_storage::families::feature;
 use twin_storage::{FORMAT_PREVIOUS, FORMAT_VERSION, RowChange};
 
@@ -22,12 +23,11 @@ impl NodeTable<'_> {
         Ok(row.map_or(FORMAT_PREVIOUS, |row| row.number))
     }
 
-    /// Commits [`FORMAT_VERSION`] if every node, online or not, has announced that version. Runs on the registry's
-    /// leader, under the write lock, so that no older node can join between the check and the commit.
-    pub(crate) async fn raise_version(self) -> Result<(), Refusal> {
+    /// Commits [`FORMAT_VERSION`], unless a node has joined that is not among `prepared`. Runs on the registry's
+    /// leader, under the write lock, so that no node can join between the check and the commit.
+    pub(crate) async fn commit_version(self, prepared: &[ReplicaId]) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
-        let nodes = self.nodes()?;
-        if self.version()? >= FORMAT_VERSION || nodes.iter().any(|(_, node)| node.state_format < FORMAT_VERSION) {
+        if self.nodes()?.iter().any(|(_, node)| !prepared.contains(&node.replica)) {
             return Ok(());
         }
 

@@ -80,7 +80,8 @@ pub(super) fn check(
     given: &[String],
     answer: &str,
 ) -> Result<Vec<NodeRestAddress>, CommandError> {
-    let Ok(Nodes { mut nodes, losses_survived: Some(losses_survived), .. }) = serde_json::from_str(answer) else {
+    let Ok(Nodes { mut nodes, version, losses_survived: Some(losses_survived), .. }) = serde_json::from_str(answer)
+    else {
         return Ok(Vec::new());
     };
     if nodes.len() < 2 {
@@ -148,10 +149,19 @@ pub(super) fn check(
         findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
 
-    for name in late_nodes(&nodes) {
-        let found = format!("node {name} runs an older release, and holds the cluster's version back");
-        let remedy = format!("upgrade the node, or run `twinctl node delete {name}` if it will not return");
-        findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
+    for node in late_nodes(&nodes, version) {
+        let name = &node.name;
+        let remedy = if node.state.as_deref() == Some("away") {
+            format!("start the node with the newer release, or run `twinctl node delete {name}` if it will not return")
+        } else {
+            "upgrade the node".to_owned()
+        };
+        findings.add(
+            FindingSeverity::Warning,
+            "cluster",
+            &format!("node {name} holds the cluster's version back"),
+            &remedy,
+        )?;
     }
 
     for Node { name, .. } in nodes.iter().filter(|node| node.leaving) {
@@ -180,13 +190,15 @@ pub(super) fn check(
     Ok(nodes.into_iter().filter_map(address).collect())
 }
 
-/// The names of the nodes that support an older cluster version than another node. An active node of 0.4.0 reports no
-/// versions, so it is the only node that is known to be late.
-fn late_nodes(nodes: &[Node]) -> impl Iterator<Item = &str> {
+/// The nodes that keep the cluster's `version` below the newest one that a node supports. An active node of 0.4.0
+/// reports no versions, so it is the only node that is known to be late.
+fn late_nodes(nodes: &[Node], version: Option<u32>) -> impl Iterator<Item = &Node> {
     let newest = nodes.iter().filter_map(|node| node.version).max();
-    let is_late =
-        move |node: &&Node| node.version < newest || newest.is_none() && node.state.as_deref() == Some("active");
-    nodes.iter().filter(is_late).map(|node| node.name.as_str())
+    nodes.iter().filter(move |node| match node.state.as_deref() {
+        Some("active") if version.is_none() => true,
+        Some("away") => version < newest,
+        _ => node.version < newest,
+    })
 }
 
 /// Reports a node that is online according to the active node, but unreachable from here. It may be healthy, behind a

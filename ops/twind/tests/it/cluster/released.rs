@@ -6,6 +6,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_core::clock::{Clock as _, SystemClock};
+use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
@@ -18,7 +20,7 @@ const CHAIN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/chain")
 const SINK_VARIABLES: [(&str, &str); 2] = [("MAIL_URL", "smtp://HOST"), ("HEARTBEAT_URL", "http://HOST/ping")];
 const FRIDGE: &str = "store-1-fridge-9";
 /// The first reading, which only the series remembers.
-const FIRST_READING: &str = "1.5";
+const FIRST_READING: f64 = 1.5;
 
 struct Upgrade {
     three: Three,
@@ -73,7 +75,18 @@ impl Upgrade {
         let credentials = self.three.members[self.three.active()].process().client().add_gateway("store-1", "box");
         std::fs::write(folder.join("box.json"), credentials.unwrap()).unwrap();
         let agent = Agent::start(&released.join("twin-agent"), folder, &addresses(&self.three));
-        report(&agent, FIRST_READING);
+        // A point is stored in a block only once a later step has begun. Until then, it moves with its twin.
+        let earlier = rfc3339(SystemClock::new().wall().minus_ms(3 * 3_600_000));
+        agent.ask(
+            &format!("PATCH /v1/twins/{FRIDGE}/reported?at={earlier}"),
+            &json!({"temperature": FIRST_READING}).to_string(),
+        );
+        report(&agent, 3);
+        wait_for(
+            "the node has both readings",
+            || self.get(&format!("twins/{FRIDGE}/reported")),
+            |reported| reported["temperature"] == 3,
+        );
         self.wait_for_series();
         agent
     }
@@ -103,8 +116,8 @@ impl Upgrade {
     }
 }
 
-fn report(agent: &Agent<'_>, temperature: &str) {
-    agent.ask(&format!("PATCH /v1/twins/{FRIDGE}/reported"), &format!(r#"{{"temperature": {temperature}}}"#));
+fn report(agent: &Agent<'_>, temperature: u64) {
+    agent.ask(&format!("PATCH /v1/twins/{FRIDGE}/reported"), &json!({"temperature": temperature}).to_string());
 }
 
 #[test]
@@ -137,7 +150,8 @@ fn a_released_chain_upgrades_under_load_and_its_version_rises_by_itself() {
         let agent = &agent;
         let load = scope.spawn(move || {
             let is_due = || is_running.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout);
-            (0..).take_while(|_| is_due()).map(|number: u64| report(agent, &(3 + number % 2).to_string())).count()
+            // Each report changes the value, and so raises the twin's version.
+            (0..).take_while(|_| is_due()).map(|number: u64| report(agent, 4 - number % 2)).count()
         });
 
         cluster.restart_as(0, program());
@@ -148,7 +162,7 @@ fn a_released_chain_upgrades_under_load_and_its_version_rises_by_itself() {
         cluster.move_site("n1", "first");
         cluster.count(3);
         assert_eq!(cluster.get("nodes")["version"], 6);
-        let late = "node n3 runs an older release, and holds the cluster's version back";
+        let late = "node n3 holds the cluster's version back";
         wait_for(
             "doctor names n3 alone",
             || cluster.twinctl(&["doctor"]),

@@ -79,9 +79,13 @@ impl Fixture {
         Node::start_with(&self.path(directory), &flags)
     }
 
-    /// Starts the nodes on their data directories, each when the iterator reaches it. The first has the admin token.
-    pub fn start_nodes(&self) -> impl Iterator<Item = Node> {
-        self.manifest.nodes.iter().map(|(directory, flags)| self.start(directory, flags))
+    /// Starts a node on its data directory. `n1` has the admin token.
+    pub fn start_node(&self, name: &str) -> Node {
+        self.start(name, &self.manifest.nodes[name])
+    }
+
+    pub fn start_nodes(&self) -> Vec<Node> {
+        self.manifest.nodes.keys().map(|name| self.start_node(name)).collect()
     }
 
     /// Restores the backup, and starts a node on the result.

@@ -10,7 +10,6 @@ mod fixture;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_testkit::blocking::wait_for;
 
 use self::comparison::{CHANGED_BY_RESTORE, CHANGED_BY_TIME, Exclusion, VOLATILE};
 use self::fixture::{Fixture, get};
@@ -21,7 +20,7 @@ const TEN_YEARS: Duration = Duration::from_hours(3653 * 24);
 fn check(name: &str, age: Duration, excluded: &[Exclusion]) {
     let fixture = Fixture::unpack(name, age);
 
-    let nodes: Vec<_> = fixture.start_nodes().collect();
+    let nodes = fixture.start_nodes();
     fixture.assert_served_by(&nodes[0], &[VOLATILE, excluded].concat());
     boxes::deliver(&fixture, &nodes);
     drop(nodes);
@@ -31,21 +30,24 @@ fn check(name: &str, age: Duration, excluded: &[Exclusion]) {
 }
 
 #[twin_sim_kernel::test]
-fn an_offline_node_holds_the_version_back_until_it_runs_this_release() {
+fn the_version_rises_only_while_every_node_runs_this_release() {
     let fixture = Fixture::unpack("90d9d928-cluster", Duration::from_mins(1));
-    let mut stopped = fixture.start_nodes();
-    let running: Vec<_> = stopped.by_ref().take(2).collect();
-    let versions = || {
-        let (_, listed) = get(&running[0], "nodes", &running[0].twind.token);
+    let [first, second] = ["n1", "n2"].map(|name| fixture.start_node(name));
+    let later_versions = || {
+        std::thread::sleep(Duration::from_secs(20));
+        let (_, listed) = get(&first, "nodes", &first.twind.token);
         let of_nodes: Value = (0..3).map(|at| listed["nodes"][at]["version"].clone()).collect();
         json!([listed["version"], of_nodes])
     };
+    assert_eq!(later_versions(), json!([6, [7, 7, 6]]));
 
-    std::thread::sleep(Duration::from_secs(60));
-    assert_eq!(versions(), json!([6, [7, 7, 6]]));
+    // The stopped node may return with the previous release.
+    drop(second);
+    let _third = fixture.start_node("n3");
+    assert_eq!(later_versions(), json!([6, [7, 7, 7]]));
 
-    let _third = stopped.next();
-    wait_for("the version rises", versions, |versions| *versions == json!([7, [7, 7, 7]]));
+    let _second = fixture.start_node("n2");
+    assert_eq!(later_versions(), json!([7, [7, 7, 7]]));
 }
 
 macro_rules! fixtures {
