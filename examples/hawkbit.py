@@ -87,7 +87,7 @@ def open_action(twin: str, is_poll: bool) -> dict[str, Any] | None:
 
     is_same = firmware == action["firmware"]
     is_offered = is_same and action["stage"] == "offered"
-    # Release 0.3.0 stored no outcome, and reported no failure.
+    # A stored action without an outcome has reported no failure.
     if not is_poll or (is_same and not is_offered and "outcome" not in action):
         return action if is_offered else None
 

@@ -33,7 +33,9 @@ impl NodeHandle {
                 tracing::debug!(%refusal, "failed to raise the cluster's version; retrying");
             }
 
-            tokio::time::sleep(CELLS_CHECK_INTERVAL).await;
+            if !self.first_cell().pause(CELLS_CHECK_INTERVAL).await {
+                return;
+            }
         }
     }
 

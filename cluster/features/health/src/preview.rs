@@ -62,7 +62,7 @@ pub struct Effects {
     /// The new warnings about policies, which are the same in all cells.
     policies: BTreeSet<String>,
     /// Always empty.
-    unused: BTreeMap<(), ()>,
+    unused: BTreeMap<u8, u8>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

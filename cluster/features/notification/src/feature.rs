@@ -51,7 +51,7 @@ impl Notification {
         let set = draft.as_deref().unwrap_or(&stored);
         let has_role = |role: &DefinitionName| set.get(DefinitionKind::Role, role).is_some();
         if let Some(fault) = policy.fault(&Definitions::compile(set)?, has_role) {
-            return Err(invalid(fault.pointer, format!("{}: create it first", fault.why)).into());
+            return Err(invalid(fault.pointer, format!("{}: create it first", fault.why)));
         }
         self.automation.put(DefinitionKind::Policy, name, body, draft).await
     }

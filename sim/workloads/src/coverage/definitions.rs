@@ -30,7 +30,7 @@ impl Definition {
 }
 
 /// Returns all definitions. Chillers named `chiller-w…` have a watch. Chillers named `chiller-r…` have a maximum and a
-/// hand-written rule, as in the configuration folders of earlier releases.
+/// hand-written rule.
 pub(super) fn all() -> Vec<Definition> {
     let tags = json!({"kind": "chiller", "limit": 8});
     let ruled = json!({"unit": "°C", "min": 2, "max": 8, "maxTag": "limit", "limitRange": [2, 8]});

@@ -54,8 +54,8 @@ fn lines_are_escaped_and_all_numbers_are_floats() {
         r#"readings,device=a\,b\=c,site=store-1 t=9,a\,b\=_=1e21,on_bool=true,say_text="\"x\\ y" 1800000000123000007"#;
     let batch = [delivery("a,b=c", reading)];
     assert_eq!(lines(&batch, Some(&[])), Some(format!("{expected}\n")));
-    let of_earlier_release = expected.replace("_bool", "").replace("_text", "");
-    assert_eq!(lines(&batch, None), Some(format!("{of_earlier_release}\n")));
+    let untyped = expected.replace("_bool", "").replace("_text", "");
+    assert_eq!(lines(&batch, None), Some(format!("{untyped}\n")));
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Sites {
             forget(&mut this.cell.removals.under_way.lock(), &marked, lead.epoch);
         });
 
-        DeletionHandle { is_done: is_done }
+        DeletionHandle { is_done }
     }
 
     /// Deletes the target, retrying until its mark is gone, and then removes the task from the table.

@@ -198,7 +198,7 @@ impl CellLeadership {
             rows.extend(fleet_step.map(|done| fleet_step_change(&twin, *done)));
             rows.extend(will.map(|will| self.will_change(&twin, will)));
             if outbound.iter().any(|event| matches!(event.kind, TwinEventKind::Deleted { .. })) {
-                self.delete_other_rows(&twin, &mut rows);
+                Self::delete_other_rows(&twin, &mut rows);
             }
             events.extend(outbound);
             raise = delete_floor.map(|floor| (twin, floor)).or(raise);
@@ -237,7 +237,7 @@ impl CellLeadership {
 
     /// Adds deletions to `rows` for all remaining rows that a deleted twin owns, skipping rows that its grain has
     /// already deleted.
-    fn delete_other_rows(&self, twin: &TwinId, rows: &mut Vec<RowChange>) {
+    fn delete_other_rows(twin: &TwinId, rows: &mut Vec<RowChange>) {
         for row_type in RowType::ALL.iter().filter(|row_type| row_type.owner == RowOwner::Twin) {
             let deletion = RowChange::delete(row_type.family, row_type.twin_key(twin));
             if !rows.contains(&deletion) {

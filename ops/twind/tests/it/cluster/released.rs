@@ -151,7 +151,7 @@ fn a_released_chain_upgrades_under_load_and_its_version_rises_by_itself() {
         let load = scope.spawn(move || {
             let is_due = || is_running.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout);
             // Each report changes the value, and so raises the twin's version.
-            (0..).take_while(|_| is_due()).map(|number: u64| report(agent, 4 - number % 2)).count()
+            (0..u64::MAX).take_while(|_| is_due()).map(|number| report(agent, 4 - number % 2)).count()
         });
 
         cluster.restart_as(0, program());
