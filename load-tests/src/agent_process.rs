@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use twin_node_harness::Process;
@@ -11,23 +11,10 @@ use twin_workloads::Agent;
 
 use crate::peers::process::ending_with_us;
 use crate::rest::NodeRestClient;
+use crate::wait::until;
 
-/// Timeout of `wait_for`. Allows for a debug build on a busy machine, and for a gateway's backoff of up to 30 s.
-const WAIT_MAX: Duration = Duration::from_secs(90);
-/// Pause between two attempts in `wait_for`.
-const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Repeats an attempt until it succeeds. At the deadline, the error names `what` and the last failure.
-pub(crate) fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let begun = Instant::now();
-    loop {
-        match attempt() {
-            Ok(value) => return Ok(value),
-            Err(error) if begun.elapsed() > WAIT_MAX => bail!("waited {WAIT_MAX:?} for {what}: {error:#}"),
-            Err(_) => std::thread::sleep(RETRY_INTERVAL),
-        }
-    }
-}
+/// Timeout of a start. Allows for a debug build on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How an agent is started.
 pub(crate) struct AgentSpec {
@@ -55,14 +42,8 @@ impl AgentSpec {
         Agent { socket: self.state_dir.join("agent.sock") }
     }
 
-    /// Starts the agent with these environment variables, and waits until it responds. The agent is killed when the
-    /// calling thread ends.
-    pub(crate) fn start(&self, environment: &[(&str, &str)]) -> anyhow::Result<AgentProcess> {
-        self.start_until(environment, "/v1/status")
-    }
-
-    /// Like [`Self::start`], but waits until the agent serves this path.
-    pub(crate) fn start_until(&self, environment: &[(&str, &str)], path: &str) -> anyhow::Result<AgentProcess> {
+    /// Starts the agent, and waits until it responds. The agent is killed when the calling thread ends.
+    pub(crate) fn start(&self) -> anyhow::Result<AgentProcess> {
         let program = std::env::current_exe()?.with_file_name("twin-agent");
         ensure!(program.exists(), "{} is not built: run `cargo build --bin twin-agent`", program.display());
         let log = self.state_dir.with_extension("log");
@@ -70,13 +51,13 @@ impl AgentSpec {
         let mut command = ending_with_us(&Command::new(program));
         command.arg("--state-dir").arg(&self.state_dir).arg("--credentials").arg(self.state_dir.with_extension("json"));
         // Disable the content listener: by default, every agent would bind the same port on all interfaces.
-        command.args(["--nodes", self.nodes.as_str(), "--content-listen="]).envs(environment.iter().copied());
+        command.args(["--nodes", self.nodes.as_str(), "--content-listen="]);
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         let mut process = AgentProcess { child: Process::spawn(&mut command).context("cannot start twin-agent")?, log };
         let api = self.api();
-        wait_for(&format!("the start of the agent in {}", self.state_dir.display()), || {
+        until(&format!("the start of the agent in {}", self.state_dir.display()), START_TIMEOUT, || {
             if process.child.try_wait()?.is_none() {
-                api.get(path)?;
+                api.get("/v1/status")?;
             }
             Ok(())
         })?;
@@ -97,10 +78,5 @@ impl AgentProcess {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         bail!("an agent ended with {status}; {} ends with {:?}", self.log.display(), log.lines().last());
-    }
-
-    /// The process id.
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
     }
 }

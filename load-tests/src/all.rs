@@ -1,10 +1,10 @@
 //! The subcommands `all` and `list`: run the scenarios and show their results.
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 
 use crate::bench::BenchmarkContext;
 use crate::cli::{AllArgs, RunSizeArgs};
-use crate::output::{check_files, print_table, render, say, write_json};
+use crate::output::{check_writable, print_table, say, write_json};
 use crate::plan::BenchmarkPlan;
 use crate::scenarios::{SCENARIOS, Scenario};
 
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &AllArgs) -> anyhow::Result<bool> {
         RunSizeArgs { .. } => BenchmarkPlan::quick(),
     };
     let wanted = chosen(&args.only, args.size.full)?;
-    check_files(args.json.as_deref(), args.svg_dir.as_deref())?;
+    check_writable(args.json.as_deref())?;
 
     let mut bench = BenchmarkContext::new(plan, !args.no_peers, args.dir.as_deref())?;
     bench.twinds.clone_from(&args.twinds);
@@ -71,13 +71,6 @@ pub(crate) fn run(args: &AllArgs) -> anyhow::Result<bool> {
     if let Some(file) = &args.json {
         bench.notes.extend(failed.iter().map(|failure| format!("FAILED {failure}")));
         write_json(file, &bench.machine, &noise, &bench.notes, &bench.figures)?;
-    }
-    if let Some(dir) = &args.svg_dir {
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        for plot in &bench.plots {
-            let file = dir.join(plot.file).with_extension("svg");
-            std::fs::write(&file, render(plot)).with_context(|| format!("cannot write {}", file.display()))?;
-        }
     }
 
     Ok(failed.is_empty())

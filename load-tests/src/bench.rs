@@ -12,7 +12,7 @@ use crate::document::ReportDocuments;
 use crate::machine::MachineDescription;
 use crate::measure::{ArrivalSchedule, CpuUse};
 use crate::node_process::NodeSpec;
-use crate::output::{MeasuredFigure, Plot, say, write_json};
+use crate::output::{MeasuredFigure, say, write_json};
 use crate::plan::BenchmarkPlan;
 use crate::scratch::ScratchDirectory;
 use crate::seeded::{SeededTwins, seed};
@@ -35,7 +35,6 @@ pub(crate) struct BenchmarkContext {
     /// The two `twind` builds that scenarios V1, S2 and U4 compare. Other scenarios run the second build.
     pub(crate) twinds: Vec<PathBuf>,
     pub(crate) figures: Vec<MeasuredFigure>,
-    pub(crate) plots: Vec<Plot>,
     pub(crate) notes: Vec<String>,
     noise: Vec<String>,
     scratch: ScratchDirectory,
@@ -63,7 +62,6 @@ impl BenchmarkContext {
             writes_per_s: None,
             twinds: Vec::new(),
             figures: Vec::new(),
-            plots: Vec::new(),
             notes: Vec::new(),
             noise: Vec::new(),
             scratch,

@@ -42,8 +42,7 @@ pub(crate) enum Command {
     SiteMove(SiteMoveArgs),
     /// Measures the outage of a store's gateways when the gateway that holds their uplink is killed or hangs
     Uplink(UplinkArgs),
-    /// Measures content delivery over a 3 Mbit/s link, compared with nginx and curl, and checks that uploads are
-    /// durable
+    /// Measures a download over a 3 Mbit/s link, and checks that downloads and uploads survive faults
     Content(ContentArgs),
     /// Kills a node while devices report over MQTT, and counts the reports that got a PUBACK but were lost
     MqttAudit(MqttAuditArgs),
@@ -72,12 +71,6 @@ pub(crate) enum Command {
     /// Runs a gateway with a content cache in this process, for `content`
     #[command(hide = true)]
     ContentGateway(ContentGatewayArgs),
-    /// Serves a file's bytes from memory with actix-web, as a baseline
-    #[command(hide = true)]
-    ActixBaseline {
-        /// File with the response body to serve
-        body: PathBuf,
-    },
     /// Runs a QUIC echo server, as a baseline
     #[command(hide = true)]
     EchoBaseline {
@@ -231,7 +224,7 @@ pub(crate) struct AllArgs {
     /// Run only these scenarios; `list` shows their names
     #[arg(long, value_name = "W1,W2", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
-    /// Skip the comparisons with other systems, such as Redis, NATS, etcd and mosquitto
+    /// Skip the comparisons with other systems, such as Redis, etcd and mosquitto
     #[arg(long)]
     pub(crate) no_peers: bool,
     /// Capacity, in updates per second, to assume if scenario W1 is not run. W2 runs at fractions of this rate, so
@@ -244,9 +237,6 @@ pub(crate) struct AllArgs {
     /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write the plots into this directory
-    #[arg(long, value_name = "DIR")]
-    pub(crate) svg_dir: Option<PathBuf>,
     /// Directory in which the data directories are created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
@@ -351,9 +341,6 @@ pub(crate) struct SoakArgs {
     /// Also write the results and their time series to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write the plots into this directory
-    #[arg(long, value_name = "DIR")]
-    pub(crate) svg_dir: Option<PathBuf>,
     /// Directory in which the data directory is created; by default a temporary directory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,

@@ -17,7 +17,7 @@ use crate::machine::MachineDescription;
 use crate::measure::procfs::resident_bytes;
 use crate::measure::{CpuTimeMeter, MachineStallDetector, MedianWithRange};
 use crate::node_process::NodeSpec;
-use crate::output::{check_files, say};
+use crate::output::{check_writable, say};
 use crate::scratch::ScratchDirectory;
 
 /// Target for the time until a node is ready.
@@ -57,7 +57,7 @@ struct IdleNodeFigures {
 
 /// Measures and prints the figures. Returns `false` if a release build misses a target.
 pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     let scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let ticker = MachineStallDetector::begin();
     let begun = Instant::now();

@@ -14,7 +14,6 @@ mod cluster;
 mod content;
 mod document;
 mod fleet;
-mod fridge;
 mod http;
 mod idle;
 mod links;
@@ -40,6 +39,7 @@ mod soak;
 mod stage;
 mod thin;
 mod thin_devices;
+mod wait;
 mod write_load;
 
 use std::process::ExitCode;
@@ -83,7 +83,6 @@ fn main() -> ExitCode {
         Command::GatewayWorker(args) => audit::worker::run(&args).map(|()| true),
         Command::CrowdWorker => cluster::crowd_worker::run().map(|()| true),
         Command::ContentGateway(args) => content::run_gateway(&args).map(|()| true),
-        Command::ActixBaseline { body } => baselines::serve_actix(&body).map(|()| true),
         Command::EchoBaseline { dir } => baselines::serve_echo(&dir).map(|()| true),
     };
 

@@ -29,7 +29,6 @@ mod verdict;
 pub(crate) mod worker;
 
 pub(crate) use gateway_process::GatewayProcessConfig;
-pub(crate) use network_paths::{BlackholePorts, ELSEWHERE, GatewayNodeLinks};
 pub(crate) use run::run;
 
 /// The site of the audit.

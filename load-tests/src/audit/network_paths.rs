@@ -10,14 +10,14 @@ use socket2::{Domain, Socket, Type};
 use twin_wires::{PartitionKind, TestNetwork};
 
 /// The host that the nodes advertise.
-pub(crate) const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub(super) const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// The nodes' ports on the advertised host. Packets sent to them are never read.
-pub(crate) struct BlackholePorts(#[expect(dead_code, reason = "they are only held")] Vec<(UdpSocket, Socket)>);
+pub(super) struct BlackholePorts(#[expect(dead_code, reason = "they are only held")] Vec<(UdpSocket, Socket)>);
 
 impl BlackholePorts {
     /// Reserves the ports of the nodes that listen on these addresses.
-    pub(crate) fn keep(nodes: &[SocketAddr]) -> io::Result<Self> {
+    pub(super) fn keep(nodes: &[SocketAddr]) -> io::Result<Self> {
         let keep = |node: &SocketAddr| {
             let addr = SocketAddr::from((ELSEWHERE, node.port()));
             Ok((UdpSocket::bind(addr)?, refuse_tcp(addr)?))
@@ -34,7 +34,7 @@ fn refuse_tcp(addr: SocketAddr) -> io::Result<Socket> {
 }
 
 /// One gateway's links to the nodes.
-pub(crate) struct GatewayNodeLinks {
+pub(super) struct GatewayNodeLinks {
     wires: TestNetwork,
     nodes: Vec<SocketAddr>,
     /// The addresses that the gateway connects to, each with the socket that reserves its TCP port.
@@ -43,7 +43,7 @@ pub(crate) struct GatewayNodeLinks {
 
 impl GatewayNodeLinks {
     /// Creates links to these nodes.
-    pub(crate) fn to(nodes: &[SocketAddr]) -> io::Result<Self> {
+    pub(super) fn to(nodes: &[SocketAddr]) -> io::Result<Self> {
         let wires = TestNetwork::new()?;
         let way = |node: &SocketAddr| loop {
             let addr = wires.to(*node)?;
@@ -58,13 +58,13 @@ impl GatewayNodeLinks {
     }
 
     /// The addresses that the gateway connects to, separated by commas.
-    pub(crate) fn addresses(&self) -> String {
+    pub(super) fn addresses(&self) -> String {
         let addrs: Vec<String> = self.addrs.iter().map(|(addr, _)| addr.to_string()).collect();
         addrs.join(",")
     }
 
     /// Partitions the gateway from all nodes.
-    pub(crate) fn cut(&self, how: PartitionKind) {
+    pub(super) fn cut(&self, how: PartitionKind) {
         // The test network applies partitions on the nodes' side, so reverse the direction: if the gateway cannot send
         // (`Mute`), the nodes cannot receive (`Deaf`).
         let nodes_are = match how {
@@ -76,7 +76,7 @@ impl GatewayNodeLinks {
     }
 
     /// Lets the gateway reach the nodes again.
-    pub(crate) fn heal(&self) {
+    pub(super) fn heal(&self) {
         self.wires.heal();
     }
 }

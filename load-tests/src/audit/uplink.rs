@@ -14,7 +14,7 @@ use super::gateway_process::GatewayProcessConfig;
 use crate::bench::BenchmarkContext;
 use crate::cli::UplinkArgs;
 use crate::cluster::{ClusterNodes, NodeFault};
-use crate::output::{FigureTarget, MeasuredFigure, check_files, print_table, say};
+use crate::output::{FigureTarget, MeasuredFigure, check_writable, print_table, say};
 use crate::plan::BenchmarkPlan;
 
 /// Name of the command, and of its figures.
@@ -32,7 +32,7 @@ const CALM: Duration = Duration::from_secs(11);
 /// Runs the benchmark, prints its figures and writes them to a file if requested. Returns `false` if a target is missed
 /// or a guarantee is violated.
 pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(COMMAND);

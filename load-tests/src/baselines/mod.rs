@@ -1,15 +1,11 @@
 //! Baselines: the raw throughput of the underlying components with the same bytes. Twinmesh's figures are expressed as
 //! fractions of these baselines.
 
-mod actix;
 mod fdatasync;
 mod process;
 mod quic_echo;
-mod ractor_call;
 mod redb_appends;
 
-pub(crate) use actix::{serve as serve_actix, start as start_actix};
 pub(crate) use fdatasync::fdatasync;
 pub(crate) use quic_echo::{QuicEchoServer, serve as serve_echo};
-pub(crate) use ractor_call::ractor_calls;
 pub(crate) use redb_appends::RedbAppends;

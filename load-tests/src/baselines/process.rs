@@ -10,7 +10,7 @@ use twin_node_harness::Process;
 
 /// A process that runs a hidden server subcommand, which prints its address as the first line. Killed when dropped.
 pub(crate) struct BaselineProcess {
-    child: Process,
+    _child: Process,
     pub(crate) addr: SocketAddr,
 }
 
@@ -23,10 +23,6 @@ impl BaselineProcess {
         let mut line = String::new();
         child.output().read_line(&mut line)?;
         let addr = line.trim().parse().with_context(|| format!("{subcommand} said {line:?}"))?;
-        Ok(Self { child, addr })
-    }
-
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        Ok(Self { _child: child, addr })
     }
 }

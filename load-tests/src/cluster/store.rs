@@ -14,7 +14,7 @@ use crate::cluster::load::{AckedCalls, SteadyLoad};
 use crate::document::ReportDocuments;
 use crate::fleet::{GatewayFleet, ReportStyle};
 use crate::measure::{MachineStallDetector, closed_loop};
-use crate::output::{FigureTarget, MeasuredFigure, check_files, say};
+use crate::output::{FigureTarget, MeasuredFigure, check_writable, say};
 use crate::plan::{BATCH, BenchmarkPlan, DOCUMENT_BYTES, GATEWAYS};
 use crate::rest::NodeRestClient;
 use crate::stage::{SITE, open_fleet_of_site};
@@ -24,7 +24,7 @@ pub(super) const CALM: Duration = SESSION_GOOD_AFTER.saturating_add(Duration::fr
 
 /// Creates the context of a run, which holds its files and figures.
 pub(super) fn begin(command: &'static str, args: &StoreArgs) -> anyhow::Result<BenchmarkContext> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     let plan = BenchmarkPlan { hot_per_gateway: args.devices, ..BenchmarkPlan::quick() };
     let mut bench = BenchmarkContext::new(plan, false, args.dir.as_deref())?;
     say(&bench.machine);

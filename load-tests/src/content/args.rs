@@ -9,16 +9,10 @@ use twin_core::content::CONTENT_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ContentCase {
-    /// Bytes sent over the links of stores whose screens share 80 % of their content
-    Stores,
-    /// Number of copies sent over the link when all gateways request the same file
+    /// Download rate, and the number of copies sent over the link, when all gateways request the same file
     OneFile,
     /// Extra bytes sent over the link when a kill or a site move interrupts a transfer
     Faults,
-    /// Latency of alarms and prices during downloads
-    Latency,
-    /// Memory use of a node and a gateway while they transfer a large file
-    Memory,
     /// Whether acknowledged uploads survive node kills and a wiped disk
     Uploads,
 }
@@ -44,16 +38,7 @@ pub(crate) struct ContentArgs {
     /// Number of gateways per store
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(3..=64))]
     pub(super) gateways: u32,
-    /// stores: number of stores
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=10))]
-    pub(super) stores: u32,
-    /// stores: number of screens per store
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = value_parser!(u32).range(1..=400))]
-    pub(super) screens: u32,
-    /// stores: bytes that each screen gets
-    #[arg(long, value_name = "BYTES", default_value_t = 100_000, value_parser = file_size)]
-    pub(super) screen_bytes: u64,
-    /// one-file, latency: size of a file
+    /// one-file: size of a file
     #[arg(long, value_name = "BYTES", default_value_t = 20_000_000, value_parser = file_size)]
     pub(super) file_bytes: u64,
     /// faults: the faults to inject, each in the middle of a transfer; by default all
@@ -63,13 +48,6 @@ pub(crate) struct ContentArgs {
     /// target
     #[arg(long, value_name = "BYTES", default_value_t = 3_000_000, value_parser = file_size)]
     pub(super) fault_bytes: u64,
-    /// latency: duration of the measurement during downloads. The idle link is measured for a third of this time, and
-    /// the comparison with curl for half
-    #[arg(long, value_name = "S", default_value_t = 40, value_parser = value_parser!(u64).range(1..=86_400))]
-    pub(super) seconds: u64,
-    /// memory: size of the file
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, value_parser = file_size)]
-    pub(super) memory_bytes: u64,
     /// uploads: number of kills
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u32).range(1..=10_000))]
     pub(super) kills: u32,
@@ -79,9 +57,6 @@ pub(crate) struct ContentArgs {
     /// Timeout of each wait for a transfer; increase it for larger files
     #[arg(long, value_name = "S", default_value_t = 150, value_parser = value_parser!(u64).range(1..=86_400))]
     timeout_seconds: u64,
-    /// Skip the comparisons with nginx and curl
-    #[arg(long)]
-    pub(super) no_peers: bool,
     /// Also write the results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
@@ -113,7 +88,7 @@ pub(crate) struct ContentGatewayArgs {
     /// The address on which the gateway serves content to its devices
     #[arg(long)]
     pub(super) listen: SocketAddr,
-    /// The twins to attach
+    /// The twin to attach
     #[arg(long)]
-    pub(super) twin: Vec<String>,
+    pub(super) twin: String,
 }

@@ -10,31 +10,13 @@ use anyhow::{Context as _, ensure};
 use twin_node_harness::http::{Incoming, Request, tcp};
 
 use super::file::SourceFile;
-use super::wait::{join, until};
 use crate::output::{FigureTarget, MeasuredFigure};
+use crate::wait::until;
 
 /// Time without received data after which a device reconnects.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of the blocks in which downloaded data is compared with the original, in bytes.
 const READ_BYTES: usize = 64 * 1024;
-
-/// The files that the devices of one gateway download, one after the other.
-pub(super) type GatewayDownloads<'a> = (SocketAddr, Vec<&'a SourceFile>);
-
-/// Downloads from all gateways concurrently, and returns the number of wrong bytes.
-pub(super) fn download_all(gateways: &[GatewayDownloads<'_>], timeout: Duration) -> anyhow::Result<u64> {
-    let deadline = Instant::now() + timeout;
-    std::thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for (gateway, files) in gateways {
-            threads.push(scope.spawn(move || {
-                files.iter().map(|file| download(*gateway, file, deadline)).sum::<anyhow::Result<u64>>()
-            }));
-        }
-        let results: Vec<anyhow::Result<u64>> = threads.into_iter().map(join).collect();
-        results.into_iter().sum()
-    })
-}
 
 /// The figure for a count of wrong bytes.
 pub(super) fn wrong_bytes_figure(case: &'static str, name: &str, wrong_bytes: u64) -> MeasuredFigure {

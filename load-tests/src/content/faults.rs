@@ -16,7 +16,6 @@ use super::device::{download, wrong_bytes_figure};
 use super::file::{SourceFile, upload_files};
 use super::gateway::start_process;
 use super::store::{ContentStore, founder, line_to};
-use super::wait::{join, until};
 use crate::bench::BenchmarkContext;
 use crate::cluster::cells::operator::{add_cells, leader, place, settled};
 use crate::cluster::{ClusterNodes, NODES, NodeFault};
@@ -24,6 +23,7 @@ use crate::links::ShapedLine;
 use crate::output::{FigureTarget, MeasuredFigure};
 use crate::peers::process::PeerProcess;
 use crate::stage::SITE;
+use crate::wait::{join, until};
 
 pub(super) const CASE: &str = "faults";
 /// Target for the extra bytes of one fault, in KiB.
@@ -62,7 +62,7 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
     let dir = bench.directory("files")?;
     let files = upload_files(&rest, &dir, repeat_n(args.fault_bytes, faults.len() + 1), timeout)?;
     let (line, fronts) = line_to(&runtime, &members)?;
-    let mut store = ContentStore::create(bench, (&rest, SITE), &fronts, (args.gateways, args.gateways))?;
+    let mut store = ContentStore::create(bench, &rest, &fronts, args.gateways)?;
     let gateways = store.start_gateways()?.into_iter().map(Some).collect();
     let mut scene = FaultyStore { gateways, store, line, members, cells, runtime, timeout };
 

@@ -13,8 +13,8 @@ use ring::digest::{Context, SHA256};
 use twin_client::{ApiPath, Request};
 use twin_core::content::ContentId;
 
-use super::wait::until;
 use crate::rest::NodeRestClient;
+use crate::wait::until;
 
 /// Size of the blocks in which a file is generated, in bytes.
 const BLOCK_BYTES: u64 = 256 * 1024;

@@ -3,9 +3,9 @@
 use clap::ValueEnum as _;
 
 use super::args::{ContentArgs, ContentCase};
-use super::{faults, latency, memory, one_file, stores, uploads};
+use super::{faults, one_file, uploads};
 use crate::bench::BenchmarkContext;
-use crate::output::{FigureTarget, MeasuredFigure, check_files, print_table, say};
+use crate::output::{FigureTarget, MeasuredFigure, check_writable, print_table, say};
 use crate::plan::BenchmarkPlan;
 
 type RunCase = fn(&mut BenchmarkContext, &ContentArgs) -> anyhow::Result<()>;
@@ -13,8 +13,8 @@ type RunCase = fn(&mut BenchmarkContext, &ContentArgs) -> anyhow::Result<()>;
 /// Runs the cases, prints their figures and writes them to a file if requested. Returns `false` if a target is missed
 /// or a case has failed.
 pub(crate) fn run(args: &ContentArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
-    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), !args.no_peers, args.dir.as_deref())?;
+    check_writable(args.json.as_deref())?;
+    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(&bench.machine);
     let mut has_failed = false;
     for case in ContentCase::value_variants().iter().filter(|case| args.case.is_empty() || args.case.contains(case)) {
@@ -33,11 +33,8 @@ pub(crate) fn run(args: &ContentArgs) -> anyhow::Result<bool> {
 
 fn definition(case: ContentCase) -> (&'static str, RunCase) {
     match case {
-        ContentCase::Stores => (stores::CASE, stores::run),
         ContentCase::OneFile => (one_file::CASE, one_file::run),
         ContentCase::Faults => (faults::CASE, faults::run),
-        ContentCase::Latency => (latency::CASE, latency::run),
-        ContentCase::Memory => (memory::CASE, memory::run),
         ContentCase::Uploads => (uploads::CASE, uploads::run),
     }
 }

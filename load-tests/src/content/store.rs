@@ -10,20 +10,21 @@ use tokio::runtime::Handle;
 
 use super::args::ContentGatewayArgs;
 use super::file::SourceFile;
-use super::gateway::{CachingGateway, start_process};
-use super::wait::{STEP_TIMEOUT, until};
+use super::gateway::start_process;
 use crate::bench::BenchmarkContext;
 use crate::cluster::ClusterNodes;
 use crate::links::{LinkLimits, ShapedLine};
 use crate::node_process::NodeSpec;
 use crate::peers::process::PeerProcess;
 use crate::rest::NodeRestClient;
+use crate::stage::SITE;
+use crate::wait::{STEP_TIMEOUT, until};
 
 /// The loopback address on which the shaped links listen for gateways.
 const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// The limits of a store's link: 3 Mbit/s, a round-trip time of 40 ms, and one second of buffer.
-pub(super) const LINE: LinkLimits =
+const LINE: LinkLimits =
     LinkLimits { bytes_per_s: 375_000.0, delay: Duration::from_millis(20), queue: Duration::from_secs(1) };
 
 /// Returns the specification of a founding node. The node advertises the address at which [`line_to`] listens, so no
@@ -45,9 +46,8 @@ pub(super) fn line_to(runtime: &Handle, members: &ClusterNodes) -> anyhow::Resul
     Ok((line, fronts.join(",")))
 }
 
-/// A site whose screens are assigned to its gateways round-robin.
+/// A site with one screen behind each gateway.
 pub(super) struct ContentStore {
-    pub(super) site: String,
     /// The client of the node that receives the REST requests.
     pub(super) rest: NodeRestClient,
     pub(super) gateways: Vec<ContentGatewayArgs>,
@@ -58,52 +58,32 @@ impl ContentStore {
     /// Creates the site, its screens' twins, and credentials for gateways that connect to `node`.
     pub(super) fn create(
         bench: &mut BenchmarkContext,
-        (rest, site): (&NodeRestClient, &str),
+        rest: &NodeRestClient,
         node: &str,
-        (gateways, screens): (u32, u32),
+        gateways: u32,
     ) -> anyhow::Result<Self> {
-        let dir = bench.directory(site)?;
+        let dir = bench.directory(SITE)?;
         let runtime = bench.runtime.handle().clone();
-        rest.open_site(site)?;
-        let mut store = Self { site: site.to_owned(), rest: rest.clone(), gateways: Vec::new(), runtime };
+        rest.open_site(SITE)?;
+        let mut store = Self { rest: rest.clone(), gateways: Vec::new(), runtime };
         for number in 0..gateways as usize {
             let name = gateway_name(number);
             let credentials = dir.join(format!("{name}.json"));
-            rest.add_gateway(site, &name, &credentials)?;
-            let twin = (number..screens as usize).step_by(gateways as usize).map(|at| store.screen(at)).collect();
+            rest.add_gateway(SITE, &name, &credentials)?;
+            let twin = screen_id(number);
             let state_dir = dir.join(name);
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
             store.gateways.push(ContentGatewayArgs { node: node.to_owned(), credentials, state_dir, listen, twin });
         }
-        (0..screens as usize).try_for_each(|screen| store.assign(screen, &[]))?;
+        (0..gateways as usize).try_for_each(|screen| store.assign(screen, &[]))?;
         Ok(store)
-    }
-
-    /// The id of a screen's twin.
-    pub(super) fn screen(&self, number: usize) -> String {
-        format!("{}-screen-{number}", self.site)
     }
 
     /// Replaces a screen's `desired` section with references to these files.
     pub(super) fn assign(&self, screen: usize, files: &[&SourceFile]) -> anyhow::Result<()> {
         let desired: serde_json::Map<String, Value> =
             files.iter().enumerate().map(|(at, file)| (format!("file{at}"), Value::from(file.reference()))).collect();
-        self.rest.put(&format!("twins/{}", self.screen(screen)), &json!({ "site": self.site, "desired": desired }))
-    }
-
-    /// Opens the gateways in this process, and waits until they are ready.
-    pub(super) fn open_gateways(&self) -> anyhow::Result<Vec<CachingGateway>> {
-        let open = |args| CachingGateway::open(&self.runtime, args);
-        let gateways = self.gateways.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
-        until("the screens to be attached", STEP_TIMEOUT, || {
-            for gateway in &gateways {
-                let status = gateway.gateway.status();
-                ensure!(status.connected && status.attached >= gateway.twins.len() as u64, "{status:?}");
-            }
-            Ok(())
-        })?;
-        self.until_gateways_poll(gateways.len())?;
-        Ok(gateways)
+        self.rest.put(&format!("twins/{}", screen_id(screen)), &json!({ "site": SITE, "desired": desired }))
     }
 
     /// Starts each gateway in its own process, on a port that it keeps over restarts, and waits until they are ready.
@@ -147,10 +127,14 @@ impl ContentStore {
     }
 
     fn transfers(&self) -> anyhow::Result<Value> {
-        let (status, body) = self.rest.ask(Method::GET, &format!("/api/v1/sites/{}/content", self.site), None, None)?;
+        let (status, body) = self.rest.ask(Method::GET, &format!("/api/v1/sites/{SITE}/content"), None, None)?;
         ensure!(status == 200, "status {status}: {body}");
         Ok(body)
     }
+}
+
+fn screen_id(number: usize) -> String {
+    format!("screen-{number}")
 }
 
 fn gateway_name(number: usize) -> String {

@@ -13,11 +13,11 @@ use twin_client::Request;
 use super::args::ContentArgs;
 use super::device::wrong_bytes_figure;
 use super::file::SourceFile;
-use super::wait::{STEP_TIMEOUT, join, until};
 use crate::bench::BenchmarkContext;
 use crate::cluster::{ClusterNodes, NODES, NodeFault, name};
 use crate::output::{FigureTarget, MeasuredFigure};
 use crate::rest::NodeRestClient;
+use crate::wait::{STEP_TIMEOUT, join, until};
 
 pub(super) const CASE: &str = "uploads";
 /// Timeout of an upload that races with a kill: long enough for an election.

@@ -1,4 +1,4 @@
-//! The simulated link between a store and its node. It counts its traffic, may limit the bandwidth, and has an Ethernet
+//! The simulated link between a store and its node. It counts its traffic, limits the bandwidth, and has an Ethernet
 //! MTU.
 
 use std::collections::HashMap;
@@ -31,16 +31,11 @@ pub(crate) struct LinkLimits {
 impl LinkLimits {
     /// Returns the times at which a packet enqueued at `now` is fully sent and at which it arrives, or `None` if the
     /// packet is dropped because the queue is full.
-    pub(super) fn carry(self, free_at: Instant, now: Instant, bytes: u64) -> Option<(Instant, Instant)> {
+    fn carry(self, free_at: Instant, now: Instant, bytes: u64) -> Option<(Instant, Instant)> {
         let begins = free_at.max(now);
         let sent = begins + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s);
         (begins - now <= self.queue).then_some((sent, sent + self.delay))
     }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct TrafficCounters {
-    pub(super) bytes: AtomicU64,
 }
 
 /// A packet in flight.
@@ -54,15 +49,16 @@ struct DelayedPacket {
 /// One direction of the simulated link.
 #[derive(Clone)]
 pub(super) struct LinkDirection {
-    thin: Option<LinkLimits>,
+    limits: LinkLimits,
     /// The time at which the link will have sent all queued packets.
-    pub(super) free_at: Arc<Mutex<Instant>>,
+    free_at: Arc<Mutex<Instant>>,
     parcels: mpsc::UnboundedSender<DelayedPacket>,
-    pub(super) counts: Arc<TrafficCounters>,
+    /// The bytes sent so far, including headers.
+    pub(super) bytes: Arc<AtomicU64>,
 }
 
 impl LinkDirection {
-    pub(super) fn open(thin: Option<LinkLimits>, counts: Arc<TrafficCounters>, stop: CancellationToken) -> Self {
+    pub(super) fn open(limits: LinkLimits, stop: CancellationToken) -> Self {
         let (parcels, mut under_way) = mpsc::unbounded_channel::<DelayedPacket>();
         // A single task sends the packets, so that they keep their order.
         tokio::spawn(stop.run_until_cancelled_owned(async move {
@@ -72,27 +68,23 @@ impl LinkDirection {
                 let _ = by.send_to(&packet, to).await;
             }
         }));
-        Self { thin, free_at: Arc::new(Mutex::new(Instant::now())), parcels, counts }
+        Self { limits, free_at: Arc::new(Mutex::new(Instant::now())), parcels, bytes: Arc::default() }
     }
 
-    async fn send(&self, packet: &[u8], by: &Arc<UdpSocket>, to: SocketAddr) {
+    fn send(&self, packet: &[u8], by: &Arc<UdpSocket>, to: SocketAddr) {
         if packet.len() > PAYLOAD_BYTES_MAX {
             return;
         }
         let bytes = packet.len() as u64 + HEAD_BYTES;
-        if let Some(thin) = self.thin {
-            let due = {
-                let mut free_at = self.free_at.lock();
-                let Some((sent, due)) = thin.carry(*free_at, Instant::now(), bytes) else { return };
-                *free_at = sent;
-                due
-            };
-            // This send cannot fail while the link is open, since the channel's receiver lives as long as the link.
-            let _ = self.parcels.send(DelayedPacket { due, packet: packet.to_vec(), by: by.clone(), to });
-        } else {
-            let _ = by.send_to(packet, to).await;
-        }
-        self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let due = {
+            let mut free_at = self.free_at.lock();
+            let Some((sent, due)) = self.limits.carry(*free_at, Instant::now(), bytes) else { return };
+            *free_at = sent;
+            due
+        };
+        // This send cannot fail while the link is open, since the channel's receiver lives as long as the link.
+        let _ = self.parcels.send(DelayedPacket { due, packet: packet.to_vec(), by: by.clone(), to });
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
@@ -120,7 +112,7 @@ impl LinkRelay {
                 sockets.insert(gateway, socket.clone());
                 socket
             };
-            self.there.send(&packet[..length], &socket, self.node).await;
+            self.there.send(&packet[..length], &socket, self.node);
         }
     }
 }
@@ -129,7 +121,7 @@ async fn carry_back(socket: Arc<UdpSocket>, outside: Arc<UdpSocket>, gateway: So
     let mut packet = vec![0; usize::from(u16::MAX)];
     loop {
         let Ok((length, _)) = socket.recv_from(&mut packet).await else { continue };
-        back.send(&packet[..length], &outside, gateway).await;
+        back.send(&packet[..length], &outside, gateway);
     }
 }
 

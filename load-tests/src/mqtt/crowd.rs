@@ -14,7 +14,7 @@ use crate::measure::procfs::resident_bytes;
 use crate::mqtt::args::MqttArgs;
 use crate::mqtt::device::{BrokerEndpoint, MqttDevice};
 use crate::mqtt::node::{DeviceKeys, broker, start, trusted};
-use crate::output::{MeasuredFigure, check_files, print_table, say};
+use crate::output::{MeasuredFigure, check_writable, print_table, say};
 use crate::peers::start_mosquitto;
 use crate::plan::BenchmarkPlan;
 use crate::siege::raise_open_files;
@@ -35,7 +35,7 @@ struct BrokerMeasurement {
 
 /// Measures the node and, if installed, mosquitto. Prints the figures, and writes them as JSON if requested.
 pub(crate) fn run(args: &MqttArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     raise_open_files();
     let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), true, args.dir.as_deref())?;
     say(&bench.machine);

@@ -9,7 +9,6 @@ mod beside;
 pub(crate) mod counters;
 mod etcd;
 pub(crate) mod mosquitto;
-mod nats;
 mod pipelined;
 mod postgres;
 pub(crate) mod process;
@@ -37,7 +36,6 @@ pub(crate) enum PeerServiceKind {
     Redis,
     /// Redis with HSET, over TLS.
     RedisHashes,
-    Nats,
     Etcd,
     /// An etcd cluster with three members.
     EtcdCluster,
@@ -45,20 +43,14 @@ pub(crate) enum PeerServiceKind {
 }
 
 /// The peers that a single node is compared with.
-pub(crate) const KINDS: [PeerServiceKind; 5] = [
-    PeerServiceKind::Redis,
-    PeerServiceKind::RedisHashes,
-    PeerServiceKind::Nats,
-    PeerServiceKind::Etcd,
-    PeerServiceKind::Mosquitto,
-];
+pub(crate) const KINDS: [PeerServiceKind; 4] =
+    [PeerServiceKind::Redis, PeerServiceKind::RedisHashes, PeerServiceKind::Etcd, PeerServiceKind::Mosquitto];
 
 impl PeerServiceKind {
     /// The name of the service's executable.
     pub(crate) fn program(self) -> &'static str {
         match self {
             Self::Redis | Self::RedisHashes => "redis-server",
-            Self::Nats => "nats-server",
             Self::Etcd | Self::EtcdCluster => "etcd",
             Self::Mosquitto => "mosquitto",
         }
@@ -69,7 +61,6 @@ impl PeerServiceKind {
         match self {
             Self::Redis => "Redis SET",
             Self::RedisHashes => "Redis HSET with TLS",
-            Self::Nats => "JetStream KV put",
             Self::Etcd => "etcd put",
             Self::EtcdCluster => "put to three etcd members",
             Self::Mosquitto => "mosquitto QoS 1 publish",
@@ -80,9 +71,6 @@ impl PeerServiceKind {
     pub(crate) fn durability(self) -> &'static str {
         match self {
             Self::Redis | Self::RedisHashes => "AOF with appendfsync always, no RDB snapshots, no AOF rewrites",
-            Self::Nats => {
-                "file storage; this server syncs its files every 2 minutes, not before the ack: weaker than ours"
-            }
             Self::Etcd => "its default: WAL synced before the ack; gRPC",
             Self::EtcdCluster => "its default: WALs of two members synced before the ack; gRPC to the leader",
             Self::Mosquitto => {
@@ -156,7 +144,6 @@ impl PeerService {
                 certificate = pem;
                 one((process, addr))
             }
-            PeerServiceKind::Nats => one(nats::start(&program, dir).await?),
             PeerServiceKind::Etcd => etcd::start(&program, dir, 1).await?,
             PeerServiceKind::EtcdCluster => etcd::start(&program, dir, 3).await?,
             PeerServiceKind::Mosquitto => one(mosquitto::start(&program, dir).await?),
@@ -194,7 +181,6 @@ impl PeerService {
         match self.kind {
             PeerServiceKind::Redis => load!(redis::connect),
             PeerServiceKind::RedisHashes => load!(redis::connect_for_hashes, &trusted(self.addr, &self.certificate)?),
-            PeerServiceKind::Nats => load!(nats::connect),
             PeerServiceKind::Etcd | PeerServiceKind::EtcdCluster => load!(etcd::connect),
             PeerServiceKind::Mosquitto => load!(mosquitto::connect),
         }

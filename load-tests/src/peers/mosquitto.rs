@@ -80,7 +80,7 @@ impl PipelinedProtocol for MqttPublishProtocol {
         });
     }
 
-    fn take(&mut self, input: &[u8], _: &mut Vec<u8>) -> anyhow::Result<(usize, usize)> {
+    fn take(&mut self, input: &[u8]) -> anyhow::Result<(usize, usize)> {
         replies(input)
     }
 }

@@ -17,8 +17,8 @@ pub(crate) trait PipelinedProtocol: Send + 'static {
     fn put(&mut self, out: &mut Vec<u8>);
 
     /// Consumes complete replies from the start of `input`. Returns their length in bytes, and the number of requests
-    /// that they acknowledge. May append responses, such as a PONG, to `out`. Fails on an error reply.
-    fn take(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<(usize, usize)>;
+    /// that they acknowledge. Fails on an error reply.
+    fn take(&mut self, input: &[u8]) -> anyhow::Result<(usize, usize)>;
 }
 
 /// A pipelining client. Refills its window in one write once half of the requests are acknowledged, or all of them if
@@ -78,15 +78,12 @@ impl<P: PipelinedProtocol, S: AsyncRead + AsyncWrite + Unpin> PipelinedClient<P,
         if self.stream.read_buf(&mut self.input).await? == 0 {
             bail!("the peer closed the connection");
         }
-        let (bytes, acknowledged) = self.protocol.take(&self.input, &mut self.out)?;
+        let (bytes, acknowledged) = self.protocol.take(&self.input)?;
         self.input.drain(..bytes);
         if acknowledged > self.under_way {
             bail!("{acknowledged} replies to {} requests", self.under_way);
         }
         self.under_way -= acknowledged;
-        if !self.out.is_empty() {
-            self.write().await?;
-        }
         Ok(acknowledged as u64)
     }
 }

@@ -70,7 +70,7 @@ impl PipelinedProtocol for RedisProtocol {
         });
     }
 
-    fn take(&mut self, input: &[u8], _: &mut Vec<u8>) -> anyhow::Result<(usize, usize)> {
+    fn take(&mut self, input: &[u8]) -> anyhow::Result<(usize, usize)> {
         replies(input)
     }
 }
@@ -126,7 +126,7 @@ impl PipelinedProtocol for HashProtocol {
         let _ = write!(out, "*{}\r\n$4\r\nHSET\r\n${}\r\n{key}\r\n{encoded}", arguments + 2, key.len());
     }
 
-    fn take(&mut self, input: &[u8], _: &mut Vec<u8>) -> anyhow::Result<(usize, usize)> {
+    fn take(&mut self, input: &[u8]) -> anyhow::Result<(usize, usize)> {
         let mut taken = 0;
         let mut count = 0;
         while let Some((reply, length)) = line(&input[taken..]) {

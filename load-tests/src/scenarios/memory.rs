@@ -18,7 +18,7 @@ use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
 use crate::measure::procfs::resident_bytes;
 use crate::measure::{ClosedLoopClient, NodeResourceSampler};
-use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::DOCUMENT_BYTES;
 use crate::reads::{ColdTwinIds, SdkReadClient};
 use crate::stage::NodeWithFleet;
@@ -43,7 +43,6 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
 
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let mut resting = Vec::new();
-    let mut active = Vec::new();
     for registered in bench.plan.registered_large.iter().copied() {
         let stage = NodeWithFleet::set(bench, registered, 0, &documents)?;
         std::thread::sleep(IDLE_FOR.min(bench.plan.settle));
@@ -69,7 +68,6 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         read(bench, &stage, &ids, grains - grains / 5)?;
         let (all_mb, all) = sample()?;
         let peak_mb = sampler.end()?.resident_bytes as f64 / 1e6;
-        active.push((registered as f64, all_mb));
         let per_grain = (all_mb - fifth_mb) * 1e6 / (all - fifth).max(1.0) - DOCUMENT_BYTES as f64;
         let name = format!("per active grain above its document, of {registered}");
         let figure = MeasuredFigure::once("M1", name, "B", per_grain).note(format!("from {fifth} to {all} active"));
@@ -90,16 +88,6 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
                 .note(format!("just started: {:.1} and {:.1} MB resident", fewest.1, most.1)),
         );
     }
-    bench.plots.push(Plot {
-        file: "memory-over-twins",
-        title: "Resident memory of a node over registered twins".into(),
-        x: PlotAxis::log("registered twins"),
-        y: PlotAxis::linear("MB"),
-        series: vec![
-            PlotSeries::new("just started", resting),
-            PlotSeries::new(format!("up to {} active", bench.plan.active), active),
-        ],
-    });
     Ok(())
 }
 

@@ -9,9 +9,7 @@ mod cold_fleet;
 mod connections;
 mod coverage;
 mod memory;
-mod offline_rule;
 mod read_rate;
-mod reminders;
 mod replicated_writes;
 mod rules;
 mod startup;
@@ -31,7 +29,7 @@ pub(crate) struct Scenario {
 }
 
 /// Scenarios that run only when named or with `--full`, since a quick run already takes five minutes.
-const FULL_ONLY: [&str; 14] = ["P2", "W3", "G1", "F1", "Q2", "S2", "S3", "U1", "U2", "U3", "U4", "U5", "V1", "X1"];
+const FULL_ONLY: [&str; 12] = ["P2", "W3", "G1", "Q2", "S2", "S3", "U1", "U3", "U4", "U5", "V1", "X1"];
 
 impl Scenario {
     /// Returns whether the scenario is part of a quick run.
@@ -57,11 +55,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         about: "update rate with three nodes, compared with one node and a three-member etcd",
         run: replicated_writes::run,
     },
-    Scenario {
-        name: "R1",
-        about: "linearizable reads of loaded twins, compared with actix-web serving from memory",
-        run: read_rate::run,
-    },
+    Scenario { name: "R1", about: "linearizable reads of loaded twins, through the SDK and REST", run: read_rate::run },
     Scenario {
         name: "M1",
         about: "memory use: idle, per active twin, and with many registered twins",
@@ -99,11 +93,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         run: rules::run,
     },
     Scenario {
-        name: "U2",
-        about: "a million reminders, with the leader killed while some are due",
-        run: reminders::run,
-    },
-    Scenario {
         name: "U3",
         about: "behaviours: runs per second, latency, and the effect of hostile code on other twins",
         run: behaviours::run,
@@ -124,7 +113,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         about: "twin-agent: memory, startup, reads and reports, compared with the SDK alone",
         run: agent::run,
     },
-    Scenario { name: "F1", about: "twin-agent: a store rule after a restart offline, in 1970", run: offline_rule::run },
     Scenario {
         name: "P2",
         about: "twinctl config apply with 50,000 and 500,000 listed devices",

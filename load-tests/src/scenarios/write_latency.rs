@@ -2,7 +2,7 @@
 //!
 //! Scheduled updates are assigned to ten gateways round-robin. Updates that are due on a gateway at the same moment go
 //! in one call. Each is timed from its intended start until the SDK reports its ack. The loads are 200 updates per
-//! second, and fractions of the rate that W1 measured in the same run. Before each low load, two baselines are timed:
+//! second, and half of the rate that W1 measured in the same run. Before each low load, two baselines are timed:
 //! fdatasync, and the round trip of a QUIC frame of the same size to another process, at the same low rate.
 
 use std::time::Duration;
@@ -13,16 +13,13 @@ use crate::document::ReportDocuments;
 use crate::fleet::ReportStyle;
 use crate::measure::{ArrivalSchedule, CpuTimeMeter, LatencyHistogram, OpenLoopMeasurement, open_loop};
 use crate::output::figure::ratios;
-use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::NodeWithFleet;
 use crate::write_load::write_slice;
 
 /// The low load, in updates per second.
 const LOW_PER_S: f64 = 200.0;
-/// Further loads, as fractions of the rate that W1 measured. The latency target applies to 0.5.
-const SHARES: [f64; 5] = [0.1, 0.25, 0.5, 0.7, 0.85];
-const HALF: f64 = 0.5;
 /// Maximum p50 at low load, as a multiple of the time of one fdatasync plus one round trip.
 const P50_MAX: f64 = 2.0;
 /// Maximum p99 at half load, in milliseconds.
@@ -54,28 +51,21 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         bench.doing(format!("{LOW_PER_S} updates a second, repeat {}", repeat + 1));
         low.push(at(bench, &stage, LOW_PER_S, bench.plan.slice)?.opened);
     }
-    let mut loads = Vec::new();
-    for share in SHARES {
-        let per_s = capacity_per_s * share;
-        bench.doing(format!("{per_s:.0} updates a second"));
-        let is_half = (share - HALF).abs() < f64::EPSILON;
-        let repeats = if is_half { bench.plan.repeats } else { 1 };
-        let lasting = if is_half { bench.plan.latency_slice } else { bench.plan.slice };
-        for _ in 0..repeats {
-            match at(bench, &stage, per_s, lasting) {
-                Ok(ran) => loads.push((share, per_s, ran)),
-                Err(error) => {
-                    bench
-                        .notes
-                        .push(format!("W2: {per_s:.0} updates a second ({share} of W1) were too many: {error:#}"));
-                    break;
-                }
+    let half_per_s = capacity_per_s / 2.0;
+    let mut half = Vec::new();
+    bench.doing(format!("{half_per_s:.0} updates a second"));
+    for _ in 0..bench.plan.repeats {
+        match at(bench, &stage, half_per_s, bench.plan.latency_slice) {
+            Ok(ran) => half.push(ran),
+            Err(error) => {
+                bench.notes.push(format!("W2: {half_per_s:.0} updates a second (half of W1) were too many: {error:#}"));
+                break;
             }
-            runtime.block_on(stage.fleet.drained())?;
-            std::thread::sleep(bench.plan.settle);
         }
+        runtime.block_on(stage.fleet.drained())?;
+        std::thread::sleep(bench.plan.settle);
     }
-    figures(bench, &low, &floor, &loads);
+    figures(bench, &low, &floor, &half, half_per_s);
     stage.end(bench)
 }
 
@@ -116,15 +106,13 @@ fn figures(
     bench: &mut BenchmarkContext,
     low: &[OpenLoopMeasurement],
     floor: &[WriteLatencyFloor],
-    loads: &[(f64, f64, AckLatencyRun)],
+    half: &[AckLatencyRun],
+    half_per_s: f64,
 ) {
     let of_low = |figure: &dyn Fn(&OpenLoopMeasurement) -> f64| low.iter().map(figure).collect::<Vec<f64>>();
-    let half: Vec<&AckLatencyRun> =
-        loads.iter().filter(|load| (load.0 - HALF).abs() < f64::EPSILON).map(|load| &load.2).collect();
     let of_half =
         |figure: &dyn Fn(&OpenLoopMeasurement) -> f64| half.iter().map(|ran| figure(&ran.opened)).collect::<Vec<f64>>();
     let floors: Vec<f64> = floor.iter().map(|floor| floor.syncs.ms(0.5) + floor.round_trip_ms).collect();
-    let half_per_s = loads.iter().find(|load| (load.0 - HALF).abs() < f64::EPSILON).map_or(0.0, |load| load.1);
     let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let p50 = of_low(&|opened| opened.latencies.ms(0.5));
     put(MeasuredFigure::new("W2", "ack p50 / (fdatasync + QUIC round trip), 200/s", "x", ratios(&p50, &floors))
@@ -158,19 +146,4 @@ fn figures(
     // The p99 of fdatasync is a lower bound on the p99 of ack latency.
     put(MeasuredFigure::new("W2", "fdatasync of 4 KiB, p99", "ms", of_floor(&|floor| floor.syncs.ms(0.99))));
     put(MeasuredFigure::new("W2", "QUIC round trip of 300 B, p50", "ms", of_floor(&|floor| floor.round_trip_ms)));
-
-    let mut all: Vec<(f64, &LatencyHistogram)> =
-        low.iter().take(1).map(|opened| (LOW_PER_S, &opened.latencies)).collect();
-    all.extend(loads.iter().map(|(_, per_s, ran)| (*per_s, &ran.opened.latencies)));
-    let series = |quantile: f64| {
-        let points = all.iter().map(|(per_s, latencies)| (*per_s, latencies.ms(quantile))).collect();
-        PlotSeries::new(format!("p{}", quantile * 100.0), points)
-    };
-    bench.plots.push(Plot {
-        file: "latency-over-load",
-        title: "Latency of the ack over load (open loop, from the intended start)".into(),
-        x: PlotAxis::linear("durable updates a second"),
-        y: PlotAxis::log("milliseconds"),
-        series: [0.5, 0.99, 0.999].map(series).into(),
-    });
 }

@@ -8,13 +8,13 @@
 
 use anyhow::Context as _;
 
-use crate::baselines::{QuicEchoServer, RedbAppends, ractor_calls};
+use crate::baselines::{QuicEchoServer, RedbAppends};
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
 use crate::fleet::ReportStyle;
 use crate::measure::MedianWithRange;
 use crate::output::figure::ratios;
-use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::peers::{ComparedPeer, KINDS, PeerServiceKind};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::NodeWithFleet;
@@ -42,7 +42,6 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut prepared = Vec::new();
     let mut raw = Vec::new();
     let mut echoed = Vec::new();
-    let mut called = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates, repeat {}", repeat + 1));
         // Measure for twice as long, so that the slice includes a checkpoint.
@@ -57,14 +56,13 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         let frames =
             runtime.block_on(echo.run(GATEWAYS as usize, frame_bytes, true, plan.settle / 4, plan.baseline))?;
         echoed.push(frames.per_s() * slice.updates_per_batch());
-        called.push(runtime.block_on(ractor_calls(plan.settle / 4, plan.baseline))?);
         slices.push(slice);
         for beside in &mut beside {
             beside.write(bench, &[stage.node()?.pid()])?;
         }
     }
     let generator_us = stage.fleet.generator_us();
-    figures(bench, &slices, &prepared, generator_us, [&raw, &echoed, &called], &beside);
+    figures(bench, &slices, &prepared, generator_us, [&raw, &echoed], &beside);
     drop(beside);
     curve(bench, &stage)?;
     stage.end(bench)
@@ -75,7 +73,7 @@ fn figures(
     slices: &[WriteLoadMeasurement],
     prepared: &[WriteLoadMeasurement],
     generator_us: f64,
-    baselines: [&Vec<f64>; 3],
+    baselines: [&Vec<f64>; 2],
     beside: &[ComparedPeer],
 ) {
     let per = |figure: fn(&WriteLoadMeasurement) -> f64| slices.iter().map(figure).collect::<Vec<f64>>();
@@ -83,7 +81,7 @@ fn figures(
     let updates = per(WriteLoadMeasurement::updates_per_s);
     let prepared_per_s = by_properties(WriteLoadMeasurement::updates_per_s);
     bench.writes_per_s = Some(MedianWithRange::of(updates.iter().copied()).median);
-    let [raw, echoed, called] = baselines;
+    let [raw, echoed] = baselines;
 
     let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     put(MeasuredFigure::new("W1", "durable reported updates", "/s", updates.clone())
@@ -109,7 +107,6 @@ fn figures(
 
     put(MeasuredFigure::new("W1", "raw durable redb appends, same rows and rounds", "/s", raw.clone()));
     put(MeasuredFigure::new("W1", "QUIC echo of the same frames, in updates", "/s", echoed.clone()));
-    put(MeasuredFigure::new("W1", "ractor calls", "/s", called.clone()));
     put(MeasuredFigure::new(
         "W1",
         "state checkpoints that it went through",
@@ -152,21 +149,11 @@ fn figures(
 
 /// Measures throughput as a function of the batch size.
 fn curve(bench: &mut BenchmarkContext, stage: &NodeWithFleet) -> anyhow::Result<()> {
-    let mut points = Vec::new();
     for batch in BATCHES {
         bench.doing(format!("updates in calls of {batch}"));
         let slice = write_slice(bench, stage, batch, ReportStyle::Documents, bench.plan.slice).context("the curve")?;
-        points.push((f64::from(batch), slice.updates_per_s()));
         let name = format!("durable updates in calls of {batch}");
         bench.figures.push(MeasuredFigure::once("W1", name, "/s", slice.updates_per_s()));
     }
-    points.extend(bench.writes_per_s.map(|per_s| (f64::from(BATCH), per_s)));
-    bench.plots.push(Plot {
-        file: "throughput-over-batch",
-        title: "Durable updates over the size of a call".into(),
-        x: PlotAxis::log("updates in one call"),
-        y: PlotAxis::linear("durable updates a second"),
-        series: vec![PlotSeries::new("Twinmesh", points)],
-    });
     Ok(())
 }

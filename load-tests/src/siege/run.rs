@@ -8,7 +8,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use super::{SiegeSize, first_packets, handshakes, mqtt, rest, tls};
 use crate::bench::BenchmarkContext;
 use crate::cli::{SiegeArgs, SiegeKind};
-use crate::output::{check_files, print_table, say};
+use crate::output::{check_writable, print_table, say};
 use crate::plan::BenchmarkPlan;
 
 /// Allowance for the open files of this process, or of the node, other than the attackers' connections.
@@ -16,7 +16,7 @@ const OTHER_FILES: usize = 500;
 
 /// Runs the sieges, prints the figures, and writes them as JSON if requested. Returns `false` if a target is missed.
 pub(crate) fn run(args: &SiegeArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     let scale = SiegeSize { attackers: args.attackers as usize, lasting: Duration::from_secs_f64(args.seconds) };
     let files = raise_open_files();
     ensure!(

@@ -12,7 +12,7 @@ use super::trend::CurveTrend;
 use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
 use crate::machine::MachineDescription;
-use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries, print_table, render, say};
+use crate::output::{FigureTarget, MeasuredFigure, print_table, say};
 
 /// Maximum drift of a sampled quantity during the soak, in percent of its early median.
 const OFF_PERCENT_MAX: f64 = 10.0;
@@ -21,7 +21,7 @@ const OFF_PERCENT_MAX: f64 = 10.0;
 const OPEN_FILES_OFF_MAX: f64 = 40.0;
 /// Minimum fraction of the scheduled reports that must be acked.
 const ACKED_SHARE_MIN: f64 = 0.95;
-/// Maximum number of points in a plotted curve.
+/// Maximum number of points of a curve in the JSON.
 const DRAWN_MAX: usize = 180;
 const MB: f64 = 1e6;
 
@@ -86,13 +86,6 @@ pub(super) fn show(
         };
         std::fs::write(file, serde_json::to_string_pretty(&written)? + "\n")
             .with_context(|| format!("cannot write {}", file.display()))?;
-    }
-    if let Some(dir) = &args.svg_dir {
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        for plot in plots(samples) {
-            let file = dir.join(plot.file).with_extension("svg");
-            std::fs::write(&file, render(&plot)).with_context(|| format!("cannot write {}", file.display()))?;
-        }
     }
 
     Ok(flat)
@@ -223,38 +216,4 @@ fn done(bench: &mut BenchmarkContext, spell: &SoakPeriod, capacity_per_s: Option
     put(MeasuredFigure::once("soak", "sessions, connections and observers left behind", "", spell.left_behind())
         .target(FigureTarget::AtMost(0.0)));
     put(MeasuredFigure::once("soak", "resident when everybody has gone", "MB", spell.resident_after() / MB));
-}
-
-fn plots(samples: &ResourceSamples) -> [Plot; 2] {
-    let series = |name: &str, what: SampledQuantity, by: f64| {
-        let minutes = |point: (f64, f64)| (point.0 / 60.0, point.1 / by);
-        PlotSeries::new(name, samples.drawn(what, DRAWN_MAX).into_iter().map(minutes).collect())
-    };
-
-    [
-        Plot {
-            file: "soak-memory",
-            title: "A node under steady load, clients coming and going".into(),
-            x: PlotAxis::linear("minutes"),
-            y: PlotAxis::linear("MB"),
-            series: vec![
-                series("resident", SampledQuantity::Resident, MB),
-                series("state file", SampledQuantity::StateFile, MB),
-                series("its tables", SampledQuantity::StateTables, MB),
-                series("log file", SampledQuantity::LogFile, MB),
-            ],
-        },
-        Plot {
-            file: "soak-clients",
-            title: "Who is there meanwhile".into(),
-            x: PlotAxis::linear("minutes"),
-            y: PlotAxis::log("at a time"),
-            series: vec![
-                series("active grains", SampledQuantity::Grains, 1.0),
-                series("gateway sessions", SampledQuantity::Sessions, 1.0),
-                series("observers", SampledQuantity::Observers, 1.0),
-                series("open files", SampledQuantity::OpenFiles, 1.0),
-            ],
-        },
-    ]
 }

@@ -12,7 +12,7 @@ use super::shared_state::SoakCounters;
 use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
 use crate::document::ReportDocuments;
-use crate::output::{check_files, say};
+use crate::output::{check_writable, say};
 use crate::plan::{BenchmarkPlan, DOCUMENT_BYTES};
 
 /// A report rate above any node's capacity, which keeps the node saturated.
@@ -23,7 +23,7 @@ const CAPACITY_LASTS: (Duration, Duration) = (Duration::from_secs(3), Duration::
 
 /// Runs the soak, and prints and writes the report. Returns `false` if a curve is not flat or another target is missed.
 pub(crate) fn run(args: &SoakArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), args.svg_dir.as_deref())?;
+    check_writable(args.json.as_deref())?;
     let mut bench = BenchmarkContext::new(plan(args), false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter("soak");

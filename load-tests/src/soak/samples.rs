@@ -103,7 +103,7 @@ impl ResourceSamples {
         self.0.len()
     }
 
-    /// Downsamples a curve for drawing to at most `points_max` points, each the median of its interval.
+    /// Downsamples a curve to at most `points_max` points, each the median of its interval.
     pub(super) fn drawn(&self, what: SampledQuantity, points_max: usize) -> Vec<(f64, f64)> {
         let points = self.points(what);
         let stretch = points.len().div_ceil(points_max.max(1)).max(1);

@@ -1,26 +1,20 @@
 use std::process::Command;
 
-/// Runs the scenarios in `only` with the tiny plan. Returns the run's standard output, its JSON, and the names of its
-/// plots.
-fn tiny(only: &str) -> (String, serde_json::Value, Vec<String>) {
+/// Runs the scenarios in `only` with the tiny plan. Returns the run's standard output and its JSON.
+fn tiny(only: &str) -> (String, serde_json::Value) {
     twin_testkit::acquire_cluster_slot();
     let dir = tempfile::tempdir().unwrap();
-    let (json, svg) = (dir.path().join("figures.json"), dir.path().join("svg"));
+    let json = dir.path().join("figures.json");
     let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
         .args(["all", "--tiny", "--no-peers", "--only", only, "--dir"])
         .arg(dir.path())
         .arg("--json")
         .arg(&json)
-        .arg("--svg-dir")
-        .arg(&svg)
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    let mut plots: Vec<String> =
-        std::fs::read_dir(svg).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
-    plots.sort();
-    (stdout, serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap(), plots)
+    (stdout, serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap())
 }
 
 /// Returns the median of the first figure whose name starts with `name`.
@@ -39,18 +33,16 @@ fn figure<'a>(report: &'a serde_json::Value, scenario: &str, name: &str) -> &'a 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn update_rate_is_reported_with_its_baselines() {
-    let (table, report, plots) = tiny("W1");
+    let (table, report) = tiny("W1");
     for name in [
         "durable reported updates",
         "raw durable redb appends",
         "QUIC echo",
-        "ractor calls",
         "CPU of the node",
         "durable updates in calls of 1",
     ] {
         assert!(median(&report, "W1", name) > 0.0, "{name} in {report}");
     }
-    assert_eq!(plots, ["throughput-over-batch.svg"]);
     assert!(table.contains("of raw redb appends"), "{table}");
     assert!(table.contains("TOO NOISY TO BELIEVE") || !cfg!(debug_assertions), "{table}");
 }
@@ -66,18 +58,17 @@ fn a_scenario_that_does_not_exist_is_refused_by_name() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn memory_is_measured_with_seeded_twins() {
-    let (_, report, plots) = tiny("M1");
+    let (_, report) = tiny("M1");
     assert!(median(&report, "M1", "idle node") > 1.0, "{report}");
     assert!(median(&report, "M1", "state file per registered twin, of 2000") > 100.0, "{report}");
     // With so few twins the value is arbitrary, so only check that the figure exists.
     median(&report, "M1", "memory per registered twin that is not active");
-    assert_eq!(plots, ["memory-over-twins.svg"]);
 }
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn starts_are_timed_after_a_stop_and_after_a_kill() {
-    let (_, report, _) = tiny("T1");
+    let (_, report) = tiny("T1");
     assert!(median(&report, "T1", "start to serving, 2000 twins, clean") > 0.0, "{report}");
     let killed = figure(&report, "T1", "start to serving, 2000 twins, after kill -9");
     assert_eq!(killed["target"]["at_most"], 3000.0, "{killed}");
@@ -86,7 +77,7 @@ fn starts_are_timed_after_a_stop_and_after_a_kill() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_cold_fleet_runs_laps_trickles_and_is_queried() {
-    let (_, report, _) = tiny("S2,S3,Q2");
+    let (_, report) = tiny("S2,S3,Q2");
     for (scenario, name) in [("S2", "third lap"), ("S2", "start after kill -9"), ("Q2", "40 matches, later runs")] {
         assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
     }
@@ -96,14 +87,14 @@ fn a_cold_fleet_runs_laps_trickles_and_is_queried() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn transactions_commit_and_keep_their_sum() {
-    let (_, report, _) = tiny("X1");
+    let (_, report) = tiny("X1");
     assert!(median(&report, "X1", "transactions, disjoint pairs") > 0.0, "{report}");
 }
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn behaviours_commit_turns_in_both_languages() {
-    let (_, report, _) = tiny("U3");
+    let (_, report) = tiny("U3");
     for name in ["committed turns, JavaScript", "committed turns, a module", "report to desired, p99"] {
         assert!(median(&report, "U3", name) > 0.0, "{name} in {report}");
     }
@@ -111,14 +102,11 @@ fn behaviours_commit_turns_in_both_languages() {
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn alarms_readings_and_reminders_reach_their_receiver() {
-    let (_, report, _) = tiny("U1,U2,U5");
-    for (scenario, name) in [
-        ("U1", "report to webhook, p99"),
-        ("U1", "readings delivered"),
-        ("U2", "from the due time to the last firing"),
-        ("U5", "one audit without pauses"),
-    ] {
+fn alarms_and_readings_reach_their_receiver() {
+    let (_, report) = tiny("U1,U5");
+    for (scenario, name) in
+        [("U1", "report to webhook, p99"), ("U1", "readings delivered"), ("U5", "one audit without pauses")]
+    {
         assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
     }
 }
@@ -126,7 +114,7 @@ fn alarms_readings_and_reminders_reach_their_receiver() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn three_nodes_are_compared_with_one() {
-    let (_, report, _) = tiny("W3");
+    let (_, report) = tiny("W3");
     for name in [
         "durable updates of three nodes / one node",
         "durable updates, three nodes",
@@ -142,7 +130,7 @@ fn three_nodes_are_compared_with_one() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn the_agent_is_compared_with_the_sdk_alone() {
-    let (_, report, _) = tiny("G1");
+    let (_, report) = tiny("G1");
     for name in
         ["resident, idle", "start after a kill", "local read", "reports by HTTP / by the SDK", "behaviour: turns"]
     {
@@ -153,7 +141,7 @@ fn the_agent_is_compared_with_the_sdk_alone() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn calls_are_measured_and_add_up() {
-    let (_, report, _) = tiny("U4");
+    let (_, report) = tiny("U4");
     for name in ["Twinmesh: calls", "Twinmesh: calls of one counter", "one caller's median / a REST write's"] {
         assert!(median(&report, "U4", name) > 0.0, "{name} in {report}");
     }

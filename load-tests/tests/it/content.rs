@@ -4,8 +4,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-const SIZES: &str = "--gateways 3 --stores 1 --screens 6 --screen-bytes 20000 --file-bytes 300000 --seconds 1 \
-    --fault site-moved --fault-bytes 600000 --memory-bytes 1000000 --kills 1 --upload-bytes 10000";
+const SIZES: &str =
+    "--gateways 3 --file-bytes 300000 --fault site-moved --fault-bytes 600000 --kills 1 --upload-bytes 10000";
 
 fn measure(cases: &str) -> Vec<Value> {
     let dir = tempfile::tempdir().unwrap();
@@ -25,7 +25,7 @@ fn every_content_case_delivers_intact_files_and_loses_none() {
     twin_testkit::acquire_cluster_slot();
     // The cases mostly wait, so they run concurrently.
     let figures: Vec<Value> = std::thread::scope(|scope| {
-        let runs = ["stores,one-file", "latency,memory", "faults", "uploads"];
+        let runs = ["one-file", "faults", "uploads"];
         let threads = runs.map(|cases| scope.spawn(move || measure(cases)));
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
@@ -34,16 +34,13 @@ fn every_content_case_delivers_intact_files_and_loses_none() {
         figure.unwrap_or_else(|| panic!("no figure {name:?} of {case} in {figures:?}"))["median"].as_f64().unwrap()
     };
     for (case, name) in [
-        ("stores", "wrong bytes delivered"),
         ("one-file", "wrong bytes delivered"),
         ("faults", "site moved: wrong bytes delivered"),
-        ("memory", "wrong bytes delivered"),
         ("uploads", "acknowledged files lost with one disk wiped"),
         ("uploads", "acknowledged files that the replacement node lacks"),
     ] {
         assert!(median(case, name) < 1.0, "{case}: {name}");
     }
-    assert!(median("stores", "payload over the lines, of what the screens get") > 0.0);
     assert!(median("one-file", "copies over the line") >= 1.0);
-    assert!(median("latency", "p99 of alarms, during downloads") > 0.0);
+    assert!(median("one-file", "download rate of the slowest device") > 0.0);
 }

@@ -21,17 +21,13 @@ fn entries(dir: &Path) -> usize {
 #[test]
 fn unwritable_output_files_fail_before_measuring() {
     let dir = tempfile::tempdir().unwrap();
-    let (missing, file) = (dir.path().join("missing/figures.json"), dir.path().join("file"));
-    File::create(&file).unwrap();
+    let missing = dir.path().join("missing/figures.json");
     for command in [&["all", "--tiny", "--only", "X1"][..], &["idle"], &["soak"]] {
         let output = program(command).arg("--json").arg(&missing).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains("cannot write"), "{command:?}: {said}");
         assert!(output.stdout.is_empty(), "{command:?} began");
     }
-    let output = program(&["all", "--tiny", "--only", "X1", "--svg-dir"]).arg(&file).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stderr).contains("cannot make"), "{output:?}");
-    assert!(output.stdout.is_empty());
 }
 
 #[test]

@@ -1,9 +1,9 @@
 use std::process::Command;
 
-/// Runs a short soak. Returns whether it succeeded, its standard output, its JSON and its plots.
-fn soak(args: &[&str]) -> (bool, String, serde_json::Value, Vec<String>) {
+/// Runs a short soak. Returns whether it succeeded, its standard output and its JSON.
+fn soak(args: &[&str]) -> (bool, String, serde_json::Value) {
     let dir = tempfile::tempdir().unwrap();
-    let (json, svg) = (dir.path().join("soak.json"), dir.path().join("svg"));
+    let json = dir.path().join("soak.json");
     let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
         .args(["soak", "--gateways", "2", "--devices", "20", "--registered", "1000"])
         .args(args)
@@ -11,17 +11,12 @@ fn soak(args: &[&str]) -> (bool, String, serde_json::Value, Vec<String>) {
         .arg(dir.path())
         .arg("--json")
         .arg(&json)
-        .arg("--svg-dir")
-        .arg(&svg)
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let written = std::fs::read_to_string(json)
         .unwrap_or_else(|error| panic!("{error}: {stdout}{}", String::from_utf8_lossy(&output.stderr)));
-    let mut plots: Vec<String> =
-        std::fs::read_dir(svg).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
-    plots.sort();
-    (output.status.success(), stdout, serde_json::from_str(&written).unwrap(), plots)
+    (output.status.success(), stdout, serde_json::from_str(&written).unwrap())
 }
 
 fn figure<'a>(report: &'a serde_json::Value, name: &str) -> &'a serde_json::Value {
@@ -47,13 +42,13 @@ fn clients_of_every_kind_come_and_go_and_leave_nothing_behind() {
         "twins made",
     ];
     let run = |minutes| {
-        let (_, table, report, plots) = soak(&["--minutes", minutes]);
+        let (_, table, report) = soak(&["--minutes", minutes]);
         let missing = happened.into_iter().filter(|name| figure(&report, name)["median"].as_f64() <= Some(0.0));
-        (missing.collect::<Vec<_>>(), table, report, plots)
+        (missing.collect::<Vec<_>>(), table, report)
     };
     let mut runs = ["0.15", "1", "5"].into_iter().map(run);
-    let is_whole = |(missing, ..): &(Vec<_>, _, _, _)| missing.is_empty();
-    let (_, table, report, plots) = runs.find(is_whole).expect("every kind of client was active within five minutes");
+    let is_whole = |(missing, ..): &(Vec<_>, _, _)| missing.is_empty();
+    let (_, table, report) = runs.find(is_whole).expect("every kind of client was active within five minutes");
     assert_eq!(figure(&report, "unexpected answers")["reached"], true, "{table}");
     assert_eq!(figure(&report, "sessions, connections and observers left behind")["reached"], true, "{table}");
     let last = |of: &str| {
@@ -63,13 +58,12 @@ fn clients_of_every_kind_come_and_go_and_leave_nothing_behind() {
     assert!(last("resident bytes") > 0.0, "{report}");
     // The tables hold at least a thousand twins of 300 bytes each.
     assert!((300_000.0..last("state file bytes")).contains(&last("state table bytes")), "{report}");
-    assert_eq!(plots, ["soak-clients.svg", "soak-memory.svg"]);
 }
 
 #[test]
 #[ignore = "a soak: `.ci/run long` runs it"]
 fn a_node_that_leaks_is_found() {
-    let (is_flat, table, report, _) = soak(&["--minutes", "0.1", "--rate", "200", "--leak-bytes-per-s", "50000000"]);
+    let (is_flat, table, report) = soak(&["--minutes", "0.1", "--rate", "200", "--leak-bytes-per-s", "50000000"]);
     assert!(!is_flat, "{table}");
     assert_eq!(report["flat"], false);
     // A six-second run has no flat curve even without a leak, so also check the size of the rise: only the leak adds

@@ -12,13 +12,13 @@ use crate::audit::{GatewayProcessConfig, SITE};
 use crate::bench::BenchmarkContext;
 use crate::cluster::ClusterNodes;
 use crate::cluster::cells::operator::add_cells_up_to;
-use crate::output::{FigureTarget, MeasuredFigure, check_files, print_table, say};
+use crate::output::{FigureTarget, MeasuredFigure, check_writable, print_table, say};
 use crate::plan::BenchmarkPlan;
 
 /// Runs the audit, and prints and writes its results. Returns `false` if a guarantee is violated, or if a release build
 /// misses the target rate.
 pub(crate) fn run(args: &BehaviourAuditArgs) -> anyhow::Result<bool> {
-    check_files(args.json.as_deref(), None)?;
+    check_writable(args.json.as_deref())?;
     let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     let seed = args.seed.unwrap_or_else(rand::random);
     say(&bench.machine);

@@ -27,7 +27,7 @@ impl BoxProcess {
         let line = GatewayNodeLinks::to(&members.quic_addrs())?;
         let name = format!("box-{index}");
         let spec = AgentSpec::register(&members.rests()[0], (SITE, name.as_str()), dir, line.addresses())?;
-        let process = Some(spec.start(&[])?);
+        let process = Some(spec.start()?);
         Ok(Self { shared: StoreBox::new(spec.api()), spec, line, process })
     }
 
@@ -42,7 +42,7 @@ impl BoxProcess {
         self.check()?;
         match action {
             BoxAction::Kill => self.process = None,
-            BoxAction::Start => self.process = Some(self.spec.start(&[])?),
+            BoxAction::Start => self.process = Some(self.spec.start()?),
             BoxAction::Cut(kind) => {
                 self.line.cut(kind);
                 self.shared.cuts.lock().push(LineCut { kind, during: now()..Duration::MAX });

@@ -36,7 +36,7 @@ pub(crate) fn add_cells_up_to(members: &ClusterNodes, cells: usize) -> anyhow::R
     let add = |at: usize| {
         let cell = json!({"name": cell_of(at), "near": name(at)});
         // 400 means that an earlier attempt added the cell, and its response was lost.
-        until(members, (Method::POST, "cells", Some(cell)), |status, _| matches!(status, 201 | 400))?;
+        ask_any_node(members, (Method::POST, "cells", Some(cell)), |status, _| matches!(status, 201 | 400))?;
         leader(members, &cell_of(at)).map(|_| cell_of(at))
     };
     let cells = (1..cells).map(add).collect::<anyhow::Result<_>>()?;
@@ -50,7 +50,7 @@ pub(crate) fn leader(members: &ClusterNodes, cell: &str) -> anyhow::Result<usize
         let cell = cells["cells"].as_array()?.iter().find(|known| known["name"] == cell)?;
         (0..members.rests().len()).find(|at| cell["leader"] == name(*at))
     };
-    let cells = until(members, (Method::GET, "cells", None), |_, cells| position(cells).is_some())?;
+    let cells = ask_any_node(members, (Method::GET, "cells", None), |_, cells| position(cells).is_some())?;
     position(&cells).context("a leader")
 }
 
@@ -58,18 +58,18 @@ pub(crate) fn leader(members: &ClusterNodes, cell: &str) -> anyhow::Result<usize
 pub(crate) fn place(members: &ClusterNodes, site: &str, place: Value) -> anyhow::Result<Value> {
     let path = format!("sites/{site}");
     let body = json!({ "place": place });
-    Ok(until(members, (Method::PUT, &path, Some(body)), |status, _| status < 300)?["place"].take())
+    Ok(ask_any_node(members, (Method::PUT, &path, Some(body)), |status, _| status < 300)?["place"].take())
 }
 
 /// Waits until a site is not moving and its placement satisfies `is_good`, and returns the placement.
 pub(crate) fn settled(members: &ClusterNodes, site: &str, is_good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
     let is_settled =
         |status, site: &Value| status == 200 && site["place"]["moving"].is_null() && is_good(&site["place"]);
-    Ok(until(members, (Method::GET, &format!("sites/{site}"), None), is_settled)?["place"].take())
+    Ok(ask_any_node(members, (Method::GET, &format!("sites/{site}"), None), is_settled)?["place"].take())
 }
 
 /// Sends a request to the nodes in turn until the response satisfies `is_good`.
-fn until(
+fn ask_any_node(
     members: &ClusterNodes,
     (method, path, body): (Method, &str, Option<Value>),
     is_good: impl Fn(u16, &Value) -> bool,

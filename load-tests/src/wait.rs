@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
-/// Timeout of a step whose duration does not depend on the size of a file.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a step whose duration does not depend on the amount of data.
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Retries until an attempt succeeds. On timeout, returns the last attempt's error, with context that names the awaited
 /// condition `what`.
-pub(super) fn until<T>(
+pub(crate) fn until<T>(
     what: &str,
     timeout: Duration,
     mut attempt: impl FnMut() -> anyhow::Result<T>,
@@ -30,6 +30,6 @@ pub(super) fn until<T>(
 }
 
 /// Joins a thread without a timeout. The thread must apply its own deadlines.
-pub(super) fn join<T>(thread: ScopedJoinHandle<'_, anyhow::Result<T>>) -> anyhow::Result<T> {
+pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, anyhow::Result<T>>) -> anyhow::Result<T> {
     thread.join().map_err(|_| anyhow!("a thread of the load test panicked"))?
 }
