@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use twin_client::http::StatusCode;
-use twin_client::{ApiPath, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
+use twin_client::{ApiPath, BatchLine, BatchResults, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
 use twin_small_file::{read_given_file, read_given_text, trusted_certificates};
 
 use crate::cli::ConnectionArgs;
@@ -209,12 +209,16 @@ impl Client {
 
     /// Sends a GET whose response is NDJSON.
     pub(crate) fn open_lines(&self, path: ApiPath) -> Result<Stream, CommandError> {
-        self.exchange_lines(Request::get(path))
+        Ok(self.open_stream(Request::get(path), "application/x-ndjson")?.1)
     }
 
-    /// Sends a request whose response is NDJSON.
-    pub(crate) fn exchange_lines(&self, request: Request) -> Result<Stream, CommandError> {
-        Ok(self.open_stream(request, "application/x-ndjson")?.1)
+    /// Posts items to a batch route of the selected cell, and streams their results.
+    pub(crate) fn send_batch<'a, T: serde::de::DeserializeOwned>(
+        &self,
+        route: &str,
+        items: impl IntoIterator<Item = BatchLine<'a>>,
+    ) -> Result<BatchResults<T>, CommandError> {
+        Ok(self.rest.send_batch(Request::new(Method::POST, self.of_cell(ApiPath::new(route))), items)?)
     }
 
     /// Sends a request whose response is a stream of media type `wanted`. Returns the responding URL and the stream.

@@ -74,17 +74,9 @@ pub(crate) const STORE_RETRIES_MAX: usize = 14;
 /// of the last attempt.
 pub(crate) const STORE_RETRY_TIMEOUT: Duration = STORE_ANSWER_TIMEOUT.saturating_add(Duration::from_secs(60));
 
-/// Maximum length of a line in a twins file or in the results. A twin with all sections at their limits and every
+/// Maximum length of a line in a twins file or an export. A twin with all sections at their limits and every
 /// character escaped needs half of this.
 pub(crate) const BULK_LINE_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum number of items per bulk request: half the number that a node reads ahead before the client has read any
-/// results.
-pub(crate) const BULK_SLICE_ITEMS_MAX: usize = 2_000;
-/// Maximum size of a bulk request in bytes, which its last line may exceed. Half of the node's read-ahead limit.
-pub(crate) const BULK_SLICE_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of twins fetched per request. Their ids fit into any socket's buffers, so all are sent before the
-/// first result is read.
-pub(crate) const BULK_GET_ITEMS_MAX: usize = 100;
 /// Maximum number of failed items that are shown individually. All are counted, and all are shown with `--json`.
 pub(crate) const BULK_FAILURES_SHOWN_MAX: u64 = 20;
 /// How long a bulk command retries without progress: longer than a node takes to restart.
@@ -207,13 +199,9 @@ pub(crate) const CONVERGE_SETTLE: &str = "5m";
 pub(crate) const CONVERGE_LINES_MAX: usize = 20;
 /// Maximum number of writes in one stage, since all are held in memory.
 pub(crate) const CONVERGE_WRITES_MAX: usize = 5_000_000;
-/// Maximum number of writes per batch. With [`CONVERGE_BATCH_BYTES`], the batch stays within the 2 MiB that the node
-/// reads ahead.
+/// Maximum number of writes per batch. With the client's limit on a batch's size, the batch stays within the 2 MiB
+/// that the node reads ahead.
 pub(crate) const CONVERGE_BATCH_WRITES: usize = 1000;
-/// Size limit of a batch, in bytes. No further write is added once the writes' bodies reach this size.
-pub(crate) const CONVERGE_BATCH_BYTES: usize = 1024 * 1024;
-/// Maximum number of bytes read from a batch's results.
-pub(crate) const CONVERGE_RESULTS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Number of concurrent unbatched write requests, which share the node's commits.
 pub(crate) const CONVERGE_WRITERS: usize = 8;
 /// Maximum number of surveys per run: one for each stage, plus spare rounds for twins that change meanwhile.

@@ -8,6 +8,7 @@
 //! [`Error::may_have_taken_effect`] returns true.
 
 mod api_path;
+mod batch_lines;
 mod client;
 mod error;
 mod events;
@@ -25,6 +26,7 @@ mod transport;
 mod urls;
 
 pub use api_path::ApiPath;
+pub use batch_lines::{BatchLine, BatchResult, BatchResults};
 pub use client::Client;
 pub use error::{Cause, Error};
 pub use events::{Disconnected, Event, EventConnection, EventFilter, Events, Gap, Notice};

@@ -7,7 +7,6 @@
 //! results are received before the next slice is sent.
 
 use std::collections::HashSet;
-use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::iter::Peekable;
 use std::time::Duration;
 use std::{fmt, vec};
@@ -18,12 +17,9 @@ use ureq::http::Method;
 
 use super::{Twin, Update};
 use crate::key::RetrySafety;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_LINE_BYTES_MAX, BATCH_READS_MAX, BATCH_UPDATES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_READS_MAX, BATCH_UPDATES_MAX};
 use crate::retry::{RetryDecision, RetryState, RetryTimer};
-use crate::transport::broken_off;
-use crate::{ApiPath, Client, Error, Problem, Request, Response, Stream};
-
-const NDJSON: &str = "application/x-ndjson";
+use crate::{ApiPath, BatchLine, BatchResult, BatchResults, Client, Error, Problem, Request};
 
 /// The result of one update in a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -65,13 +61,6 @@ impl PendingBatchItem {
     fn new(id: String, mut members: Map<String, Value>, safety: RetrySafety) -> Self {
         members.insert("id".to_owned(), id.clone().into());
         Self { id, line: Value::Object(members).to_string(), tries: RetryState::new(safety) }
-    }
-
-    fn write(&self, body: &mut String) {
-        match self.tries.safety.key().zip(self.line.strip_suffix('}')) {
-            Some((key, open)) => body.extend([open, ",\"idempotencyKey\":", &Value::from(key).to_string(), "}\n"]),
-            None => body.extend([&self.line, "\n"]),
-        }
     }
 }
 
@@ -174,55 +163,32 @@ impl<'a, T> Batch<'a, T> {
     /// Sends the items once and returns a result for each. If the response is interrupted, the remaining items get that
     /// error.
     fn send(&self, items: &[(usize, PendingBatchItem)]) -> Vec<Result<T, Error>> {
-        let mut body = String::new();
-        for (_, item) in items {
-            item.write(&mut body);
-        }
-        let mut request = Request::new(Method::POST, ApiPath::new(self.route)).body(NDJSON, body);
+        let mut request = Request::new(Method::POST, ApiPath::new(self.route));
         if items.iter().all(|(_, item)| item.tries.safety == RetrySafety::Reads) {
             request.safety = RetrySafety::Reads;
         }
         let mut results = Vec::with_capacity(items.len());
-        let response = self.client.retrying_for(Duration::ZERO).open(request, NDJSON);
-        if let Err(error) = response.and_then(|response| self.read_results(response, items.len(), &mut results)) {
+        let lines =
+            items.iter().map(|(_, item)| BatchLine { json: item.line.as_bytes(), key: item.tries.safety.key() });
+        let response = self.client.retrying_for(Duration::ZERO).send_batch(request, lines);
+        if let Err(error) = response.and_then(|response| self.read_results(response, &mut results)) {
             self.client.avoid(&error);
             results.resize_with(items.len(), || Err(error.clone()));
         }
         results
     }
 
-    fn read_results(
-        &self,
-        Response { url, body, .. }: Response<Stream>,
-        count: usize,
-        results: &mut Vec<Result<T, Error>>,
-    ) -> Result<(), Error> {
-        let odd = |reason: String| Error::Answer { url: url.clone(), reason };
-        let mut reader = BufReader::new(body);
-        let mut line = Vec::new();
-
-        while results.len() < count {
-            line.clear();
-            let read = (&mut reader).take(BATCH_LINE_BYTES_MAX).read_until(b'\n', &mut line);
-            match read.map_err(|error| broken_off(url.clone(), error, ""))? as u64 {
-                _ if line.ends_with(b"\n") => {}
-                BATCH_LINE_BYTES_MAX => {
-                    return Err(odd(format!("a result exceeds the limit of {BATCH_LINE_BYTES_MAX} bytes")));
-                }
-                _ => return Err(broken_off(url, io::ErrorKind::UnexpectedEof.into(), "")),
-            }
-
-            let result: Value = serde_json::from_slice(&line).map_err(|error| odd(error.to_string()))?;
-            results.push(match result["status"].as_u64().and_then(|status| u16::try_from(status).ok()) {
-                Some(200..=299) => (self.read)(result).map_err(|error| odd(error.to_string())),
+    fn read_results(&self, response: BatchResults<Value>, results: &mut Vec<Result<T, Error>>) -> Result<(), Error> {
+        let url = response.url.clone();
+        let unexpected = |reason: String| Error::Answer { url: url.clone(), reason };
+        for result in response {
+            let BatchResult { fields, line } = result?;
+            results.push(match fields["status"].as_u64().and_then(|status| u16::try_from(status).ok()) {
+                Some(200..=299) => (self.read)(fields).map_err(|error| unexpected(error.to_string())),
                 Some(status) => Err(Problem::read(status, None, &line).into()),
-                None => return Err(odd("a batch result has no status".to_owned())),
+                None => return Err(unexpected("a batch result has no status".to_owned())),
             });
         }
-
-        // Read to the end of the response, so that the connection can be reused. All results have arrived, so ignore
-        // any error.
-        let _ = reader.fill_buf();
         Ok(())
     }
 }

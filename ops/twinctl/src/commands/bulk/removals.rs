@@ -8,16 +8,15 @@ use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use twin_client::{ApiPath, Method, Request};
+use twin_client::BatchLine;
+use twin_client::limits::BATCH_READS_MAX;
 
-use super::lines::{self, LineReadOutcome};
 use super::progress::BulkProgressBar;
 use super::retry::RetryBudget;
 use super::slices::{BulkBatchReader, PendingBulkItem};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::input::InputReader;
-use crate::limits::BULK_GET_ITEMS_MAX;
 use crate::output::ResultPrinter;
 use crate::table::printable;
 
@@ -83,7 +82,7 @@ impl ImportRemovals {
             let is_last = slice.is_empty() || unread.is_some();
             items += slice.len() as u64;
             slice.retain(|item| !item.id.is_empty());
-            for part in slice.chunks(BULK_GET_ITEMS_MAX) {
+            for part in slice.chunks(BATCH_READS_MAX) {
                 removals = loop {
                     match removals.with(client, part) {
                         Ok(more) => break more,
@@ -102,21 +101,11 @@ impl ImportRemovals {
 
     /// Returns these removals plus the removals that importing `items` would cause.
     fn with(&self, client: &Client, items: &[PendingBulkItem]) -> Result<Self, CommandError> {
-        let body: String = items.iter().map(|item| json!({"id": item.id}).to_string() + "\n").collect();
-        let ask = Request::new(Method::POST, client.of_cell(ApiPath::new("twins:batchGet")));
-        let answer = client.exchange_lines(ask.body("application/x-ndjson", body.into_bytes()))?;
-        let broken =
-            |reason: String| CommandError::Unreachable { url: client.base().to_owned(), reason, was_sent: true };
-        let mut reader = BufReader::with_capacity(64 * 1024, answer);
+        let ids: Vec<String> = items.iter().map(|item| json!({"id": item.id}).to_string()).collect();
+        let lines = ids.iter().map(|id| BatchLine { json: id.as_bytes(), key: None });
         let mut removals = Self { first: self.first.clone(), ..*self };
-        for item in items {
-            let LineReadOutcome::Whole(result) = lines::next(&mut reader).map_err(|error| broken(error.to_string()))?
-            else {
-                return Err(broken("the node's response ended before all items had a result".to_owned()));
-            };
-            let found: BatchGetResult = serde_json::from_slice(&result)
-                .map_err(|error| CommandError::Answer { url: client.base().to_owned(), reason: error.to_string() })?;
-            if let (Some(twin), Ok(line)) = (found.twin, item.json()) {
+        for (item, result) in items.iter().zip(client.send_batch::<BatchGetResult>("twins:batchGet", lines)?) {
+            if let (Some(twin), Ok(line)) = (result?.fields.twin, item.json()) {
                 removals.add(&item.id, &twin, &line);
             }
         }

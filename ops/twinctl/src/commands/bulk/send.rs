@@ -1,8 +1,8 @@
 //! `twinctl twin import` and `twinctl twin apply`: send a file of items to the node, and report their outcomes.
 //!
-//! Items are sent in slices, one request each, small enough to be sent completely before the results are read. If a
-//! request fails, the items without a result are retried. Results arrive in item order, so these are the slice's last
-//! items.
+//! Each slice is one batch request of [`twin_client`]. If a request fails, the items without a result are retried.
+//! Unlike the client's own retries, these are reported, and go on as long as they make progress. A slice may repeat a
+//! twin, so that a file that is sorted by twin needs no more requests than any other.
 //!
 //! **Invariant:** the items of one twin take effect in order, even with retries: when an item is retried, so are the
 //! later items of its twin.
@@ -18,11 +18,10 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use twin_client::{ApiPath, Method, Problem, Request};
+use twin_client::{BatchResult, BatchResults, Problem};
 
 use super::interrupt::InterruptListener;
 use super::items::{BulkItemReader, FilePosition};
-use super::lines::{self, LineReadOutcome};
 use super::progress::BulkProgressBar;
 use super::removals;
 use super::resume::BulkResumeState;
@@ -182,16 +181,9 @@ impl<'a> BulkFileSender<'a> {
     fn send(&mut self, slice: Vec<PendingBulkItem>, progress: &BulkProgressBar) -> Result<(), BulkSendAbort> {
         let mut waiting: VecDeque<PendingBulkItem> = slice.into();
         while !waiting.is_empty() {
-            let mut body = Vec::new();
-            for item in &waiting {
-                item.write(&mut body);
-            }
-            let ask = Request::new(Method::POST, self.client.of_cell(ApiPath::new(self.path)))
-                .body("application/x-ndjson", body);
-
             let mut again = ItemsToRetry::default();
-            let broken = match self.client.exchange_lines(ask) {
-                Ok(answer) => self.take_results(answer, &mut waiting, &mut again, progress),
+            let broken = match self.client.send_batch(self.path, waiting.iter().map(PendingBulkItem::line)) {
+                Ok(results) => self.take_results(results, &mut waiting, &mut again, progress),
                 Err(failure) => {
                     if matches!(failure, CommandError::Unreachable { was_sent: true, .. }) {
                         // The node may have applied the items, so retry to learn their outcomes.
@@ -216,27 +208,14 @@ impl<'a> BulkFileSender<'a> {
     /// Reads one result per item, in order, and removes the answered items from `waiting`.
     fn take_results(
         &mut self,
-        answer: impl io::Read,
+        results: BatchResults<BulkItemOutcome>,
         waiting: &mut VecDeque<PendingBulkItem>,
         again: &mut ItemsToRetry,
         progress: &BulkProgressBar,
     ) -> Result<(), CommandError> {
-        let url = || self.client.base().to_owned();
-        let broken = |reason: String| CommandError::Unreachable { url: url(), reason, was_sent: true };
         self.patience.reached();
-        let mut reader = BufReader::with_capacity(64 * 1024, answer);
-
-        while !waiting.is_empty() {
-            let result = match lines::next(&mut reader) {
-                Ok(LineReadOutcome::Whole(result)) => result,
-                Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => {
-                    return Err(broken("the node's response ended before all items had a result".to_owned()));
-                }
-                Err(error) => return Err(broken(format!("the result stream was interrupted: {error}"))),
-            };
-            let outcome: BulkItemOutcome = serde_json::from_slice(&result)
-                .map_err(|error| CommandError::Answer { url: url(), reason: error.to_string() })?;
-
+        for result in results {
+            let BatchResult { fields: outcome, line: result, .. } = result?;
             let Some(mut item) = waiting.pop_front() else { break };
             if again.takes(&mut item, outcome.status, &result) {
                 again.items.push(item);

@@ -4,10 +4,11 @@ use std::io::{self, BufRead};
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use twin_client::BatchLine;
+use twin_client::limits::{BATCH_BYTES_MAX, BATCH_UPDATES_MAX};
 
 use super::items::{BulkItemReader, FilePosition};
 use super::run::ApplyRunId;
-use crate::limits::{BULK_SLICE_BYTES_MAX, BULK_SLICE_ITEMS_MAX};
 
 /// An item of the file for which the node has not yet returned a result.
 pub(super) struct PendingBulkItem {
@@ -20,13 +21,9 @@ pub(super) struct PendingBulkItem {
 }
 
 impl PendingBulkItem {
-    /// Appends the item to a request body, with its idempotency key.
-    pub(super) fn write(&self, body: &mut Vec<u8>) {
-        // Only a non-empty object gets an idempotency key, so the text ends with a brace.
-        let end = self.text.iter().rposition(|byte| *byte == b'}');
-        let (Some(key), Some(end)) = (&self.key, end) else { return body.extend_from_slice(&self.text) };
-        body.extend_from_slice(&self.text[..end]);
-        body.extend_from_slice(format!(",\"idempotencyKey\":\"{key}\"}}\n").as_bytes());
+    /// The item as it is sent, with its idempotency key.
+    pub(super) fn line(&self) -> BatchLine<'_> {
+        BatchLine { json: &self.text, key: self.key.as_deref() }
     }
 
     /// Parses the item as it is in the file.
@@ -91,7 +88,7 @@ impl<R: BufRead> BulkBatchReader<R> {
     pub(super) fn next(&mut self) -> (Vec<PendingBulkItem>, Option<io::Error>) {
         let mut slice = Vec::new();
         let mut slice_bytes = 0;
-        while slice.len() < BULK_SLICE_ITEMS_MAX && slice_bytes < BULK_SLICE_BYTES_MAX {
+        while slice.len() < BATCH_UPDATES_MAX && slice_bytes < BATCH_BYTES_MAX {
             let (place, text) = match self.items.next() {
                 Ok(Some(item)) => item,
                 Ok(None) => break,
@@ -145,10 +142,10 @@ mod tests {
     #[test]
     fn slices_record_line_numbers() {
         let text: String =
-            (0..BULK_SLICE_ITEMS_MAX + 5).flat_map(|n| [format!("{{\"id\":\"t-{n}\"}}"), "\n\n".to_owned()]).collect();
+            (0..BATCH_UPDATES_MAX + 5).flat_map(|n| [format!("{{\"id\":\"t-{n}\"}}"), "\n\n".to_owned()]).collect();
         let mut slices = slices(&text, None);
         let (first, _) = slices.next();
-        assert_eq!((first.len(), first[1].place.line, first[1].id.as_str()), (BULK_SLICE_ITEMS_MAX, 3, "t-1"));
+        assert_eq!((first.len(), first[1].place.line, first[1].id.as_str()), (BATCH_UPDATES_MAX, 3, "t-1"));
         let (second, _) = slices.next();
         assert_eq!((second.len(), slices.items.bytes()), (5, text.len() as u64));
         assert!(slices.next().0.is_empty());
@@ -194,7 +191,7 @@ mod tests {
         let sent = |text: &str, run: Option<ApplyRunId>| {
             let mut body = Vec::new();
             for item in slices(text, run).next().0 {
-                item.write(&mut body);
+                item.line().write(&mut body);
             }
             String::from_utf8(body).unwrap()
         };

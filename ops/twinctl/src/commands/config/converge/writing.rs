@@ -6,19 +6,19 @@
 //! **Invariant:** every write is conditional, so repeating a write is safe. A twin that has changed since the survey is
 //! left to the next survey.
 
-use std::io::{BufRead as _, BufReader, Read as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use indicatif::ProgressBar;
 use serde::Deserialize;
 use serde_json::json;
-use twin_client::{ApiPath, Method, Request};
+use twin_client::limits::BATCH_BYTES_MAX;
+use twin_client::{ApiPath, BatchLine, Method, Request};
 
 use super::survey::Write;
 use super::values::Stage;
 use crate::client::Client;
 use crate::failure::CommandError;
-use crate::limits::{CONVERGE_BATCH_BYTES, CONVERGE_BATCH_WRITES, CONVERGE_RESULTS_BYTES_MAX, CONVERGE_WRITERS};
+use crate::limits::{CONVERGE_BATCH_WRITES, CONVERGE_WRITERS};
 
 const AFTER_FAILURE: &str = "the writes to other twins stay; remove the cause, and run the command again to continue";
 
@@ -44,7 +44,7 @@ pub(super) fn write_all(client: &Client, stage: Stage, mut writes: &[Write]) -> 
 fn batch_length(writes: &[Write]) -> usize {
     let mut bytes = 0;
     let has_room = |write: &&Write| {
-        let has_room = bytes < CONVERGE_BATCH_BYTES;
+        let has_room = bytes < BATCH_BYTES_MAX;
         bytes += write.body.len();
         has_room
     };
@@ -73,12 +73,10 @@ fn send_batch(client: &Client, stage: Stage, writes: &[Write]) -> Vec<ItemResult
         Stage::Creations => "imports",
         Stage::Tags | Stage::Desired | Stage::TagRemovals | Stage::MoveEnds => "twins:batchUpdate",
     };
-    let body: String = writes.iter().map(|write| batch_line(stage, write)).collect();
-    let request = Request::new(Method::POST, ApiPath::new(route)).body("application/x-ndjson", body);
-
-    let Ok(response) = client.exchange_lines(request) else { return Vec::new() };
-    let lines = BufReader::new(response.take(CONVERGE_RESULTS_BYTES_MAX)).lines();
-    lines.map_while(|line| serde_json::from_str(&line.ok()?).ok()).collect()
+    let items: Vec<String> = writes.iter().map(|write| batch_line(stage, write)).collect();
+    let lines = items.iter().map(|item| BatchLine { json: item.as_bytes(), key: None });
+    let Ok(results) = client.send_batch(route, lines) else { return Vec::new() };
+    results.map_while(Result::ok).map(|result| result.fields).collect()
 }
 
 /// Formats a write as one NDJSON line: its body, plus the twin's id and the precondition.
