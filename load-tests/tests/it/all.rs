@@ -1,20 +1,11 @@
 use std::process::Command;
 
+use crate::figures::run;
+
 /// Runs the scenarios in `only` with the tiny plan. Returns the run's standard output and its JSON.
 fn tiny(only: &str) -> (String, serde_json::Value) {
     twin_testkit::acquire_cluster_slot();
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("figures.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
-        .args(["all", "--tiny", "--no-peers", "--only", only, "--dir"])
-        .arg(dir.path())
-        .arg("--json")
-        .arg(&json)
-        .output()
-        .unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    (stdout, serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap())
+    run(&["all", "--tiny", "--no-peers", "--only", only])
 }
 
 /// Returns the median of the first figure whose name starts with `name`.

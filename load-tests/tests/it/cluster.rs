@@ -1,24 +1,12 @@
 //! Runs the cluster measurements once, at a small size.
 
-use std::process::Command;
+use crate::figures::run;
 
 /// Runs a benchmark, and returns a function that finds a figure by the prefix of its name.
 fn measure(args: &[&str]) -> impl Fn(&str) -> serde_json::Value {
     twin_testkit::acquire_cluster_slot();
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("figures.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
-        .args(args)
-        // Use a low rate, since an open-loop load does not slow down for slow nodes.
-        .args(["--devices", "20", "--rate", "50", "--dir"])
-        .arg(dir.path())
-        .arg("--json")
-        .arg(&json)
-        .output()
-        .unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    let report: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
+    // Use a low rate, since an open-loop load does not slow down for slow nodes.
+    let (stdout, report) = run(&[args, &["--devices", "20", "--rate", "50"]].concat());
     move |name| {
         let figures = report["figures"].as_array().unwrap();
         let named = figures.iter().find(|figure| figure["name"].as_str().unwrap().starts_with(name));

@@ -1,21 +1,15 @@
 //! Runs the cases of `content` once, at a tiny size.
 
-use std::process::Command;
-
 use serde_json::Value;
+
+use crate::figures::run;
 
 const SIZES: &str =
     "--gateways 3 --file-bytes 300000 --fault site-moved --fault-bytes 600000 --kills 1 --upload-bytes 10000";
 
 fn measure(cases: &str) -> Vec<Value> {
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("figures.json");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"));
-    command.args(["content", "--case", cases]).args(SIZES.split_whitespace());
-    let output = command.arg("--dir").arg(dir.path()).arg("--json").arg(&json).output().unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    let report: Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
+    let args: Vec<&str> = ["content", "--case", cases].into_iter().chain(SIZES.split_whitespace()).collect();
+    let (_, report) = run(&args);
     report["figures"].as_array().unwrap().clone()
 }
 

@@ -1,6 +1,7 @@
 use std::process::Command;
 
-fn run(args: &[&str]) -> (String, serde_json::Value) {
+/// Runs a command that must succeed, and returns its standard output and its JSON.
+pub(crate) fn run(args: &[&str]) -> (String, serde_json::Value) {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");
     let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))

@@ -1,40 +1,20 @@
 //! Tests of which nodes a join token admits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use twin_cluster::membership::NodeStopReason;
 use twin_cluster::membership::joining::JoinError;
 use twin_cluster::rows::encode;
 use twin_cluster_harness::nodes::{Member, free};
-use twin_core::clock::{Clock, SystemClock};
-use twin_core::numbers::WallTime;
 use twin_storage::families::feature;
 use twin_storage::{DirectoryDisk, FORMAT_VERSION, RowChange};
-use twin_testkit::until;
+use twin_testkit::{AheadClock, until};
 use twin_wires::TestNetwork;
-
-/// The system clocks, with a wall clock that can be advanced.
-#[derive(Default)]
-struct AdvanceableClock {
-    clocks: SystemClock,
-    by_ms: AtomicI64,
-}
-
-impl Clock for AdvanceableClock {
-    fn wall(&self) -> WallTime {
-        WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.clocks.monotonic()
-    }
-}
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn join_token_expires_after_an_hour_and_refuses_nodes_with_an_older_format() {
-    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AdvanceableClock>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AheadClock>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let first = Member::found_by(clock.clone(), disk, directory, &wires).await;
@@ -51,7 +31,7 @@ async fn join_token_expires_after_an_hour_and_refuses_nodes_with_an_older_format
     }
     let refused = third(FORMAT_VERSION - 1).await;
     assert!(refused.contains("install the cluster's release"), "{refused}");
-    clock.by_ms.store(3_601_000, Ordering::Relaxed);
+    clock.advance_wall(Duration::from_secs(3_601));
     let refused = third(FORMAT_VERSION).await;
     assert!(refused.contains("has expired"), "{refused}");
     assert!(second().await.is_ok(), "a member needs no token");

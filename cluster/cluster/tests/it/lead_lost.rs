@@ -20,7 +20,7 @@ fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
 }
 
-fn put_in(site: &SiteId) -> TwinCommand {
+pub(crate) fn put_in(site: &SiteId) -> TwinCommand {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
     TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }

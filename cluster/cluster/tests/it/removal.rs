@@ -12,7 +12,6 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId};
 use twin_core::refusal::Refusal;
-use twin_core::value::Value;
 use twin_query_engine::ExportQuery;
 use twin_query_engine::QueryEngine;
 use twin_testkit::wait_for;
@@ -20,6 +19,8 @@ use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{Downlink, SessionBackend as _, VerifiedHello};
+
+use crate::lead_lost::put_in;
 
 /// A downlink that records the code with which its session was closed.
 #[derive(Default)]
@@ -38,11 +39,6 @@ impl Downlink for Link {
 
 fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
-}
-
-fn put_in(site: &SiteId) -> TwinCommand {
-    let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }
 
 fn hello(gateway: &GatewayId, outbox: u8, boot: u64, nonce: u8) -> VerifiedHello {

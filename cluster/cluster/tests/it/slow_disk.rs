@@ -32,7 +32,7 @@ const AT_ONCE: u64 = 64;
 const SLOW: Duration = Duration::from_millis(15);
 const DEADLINE: Duration = Duration::from_secs(120);
 
-struct Store {
+struct SlowDiskSite {
     cluster: CellHandle,
     disk: FaultyDisk,
     gateways: Vec<Gateway>,
@@ -43,7 +43,7 @@ fn label(gateway: usize, device: u64) -> TwinId {
     TwinId::new(&format!("g{gateway}-{device}")).unwrap()
 }
 
-impl Store {
+impl SlowDiskSite {
     async fn open() -> Self {
         let (disk, folder) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
         let storage = Storage::open(twin_storage::StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone())))).unwrap();
@@ -128,7 +128,7 @@ async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn reports_wait_in_outboxes_while_the_node_has_a_slow_disk_and_arrive_afterwards() {
-    let store = Store::open().await;
+    let store = SlowDiskSite::open().await;
     let before = store.cluster.stats();
     let waits_before: Vec<_> = store.gateways.iter().map(|gateway| gateway.status().counters.credit_waits).collect();
     store.disk.be_slow(SLOW);

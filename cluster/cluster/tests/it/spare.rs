@@ -1,35 +1,15 @@
 //! A fourth node joins while one of three voters is offline.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use twin_cluster::limits::VOTE_MOVES_AFTER;
 use twin_cluster::membership::overview::{ClusterView, NodeState, NodeView};
 use twin_cluster::membership::role::NodeRole;
 use twin_cluster_harness::nodes::{Member, active_of, prefer, surely};
-use twin_core::clock::{Clock, SystemClock};
-use twin_core::numbers::WallTime;
 use twin_storage::DirectoryDisk;
-use twin_testkit::until;
+use twin_testkit::{AheadClock, until};
 use twin_wires::{PartitionKind, TestNetwork};
-
-/// The system clocks, with a monotonic clock that can be advanced.
-#[derive(Default)]
-struct AdvanceableClock {
-    clocks: SystemClock,
-    by_s: AtomicU64,
-}
-
-impl Clock for AdvanceableClock {
-    fn wall(&self) -> WallTime {
-        self.clocks.wall()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.clocks.monotonic() + Duration::from_secs(self.by_s.load(Ordering::Relaxed))
-    }
-}
 
 /// The leader's view of the nodes.
 fn seen(nodes: &[Member]) -> Option<ClusterView> {
@@ -42,7 +22,7 @@ fn voters(view: &ClusterView) -> Vec<&str> {
 }
 
 /// Joins a new node, and waits until it has caught up.
-async fn joined(nodes: &[Member], clock: &Arc<AdvanceableClock>, name: &str, wires: &TestNetwork) -> Member {
+async fn joined(nodes: &[Member], clock: &Arc<AheadClock>, name: &str, wires: &TestNetwork) -> Member {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let (active, token) = surely(async || {
@@ -61,7 +41,7 @@ async fn joined(nodes: &[Member], clock: &Arc<AdvanceableClock>, name: &str, wir
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn learner_replaces_a_voter_that_stays_offline() {
-    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AdvanceableClock>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AheadClock>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let mut nodes = vec![Member::found_by(clock.clone(), disk, directory, &wires).await];
@@ -80,7 +60,7 @@ async fn learner_replaces_a_voter_that_stays_offline() {
     // Keep advancing the clock, so that the timeout for replacing the offline voter expires no matter when the leader
     // started measuring it.
     until("the spare one votes in its place", || {
-        clock.by_s.fetch_add(1, Ordering::Relaxed);
+        clock.advance(Duration::from_secs(1));
         let has_moved = |view: ClusterView| {
             let voters = voters(&view);
             voters.len() == 3 && voters.contains(&"n4") && !voters.contains(&&*lost_name)
@@ -88,7 +68,7 @@ async fn learner_replaces_a_voter_that_stays_offline() {
         seen(&nodes).is_some_and(has_moved)
     })
     .await;
-    let passed = clock.by_s.load(Ordering::Relaxed);
+    let passed = clock.advanced().as_secs();
     assert!(passed >= VOTE_MOVES_AFTER.as_secs() / 2, "it was not waited for: {passed} s");
 
     prefer(&nodes, 3).await;

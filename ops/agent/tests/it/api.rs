@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twin_client::{AlarmFilter, ConvergenceState, SiteSettings, Update};
 use twin_testkit::blocking::{until, wait_for};
 
-use crate::store::{AGENT, BOX, Store, TIMEOUT};
+use crate::store::{AGENT, AgentSite, BOX, TIMEOUT};
 
 /// Returns the data of the next event that satisfies `accept`.
 fn event(stream: &mut impl BufRead, accept: impl Fn(&Value) -> bool) -> Value {
@@ -16,7 +16,7 @@ fn event(stream: &mut impl BufRead, accept: impl Fn(&Value) -> bool) -> Value {
 
 #[test]
 fn a_program_reports_follows_desired_and_answers_calls() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let own = store.until_reported(BOX, |reported| reported["selfTest"]["ok"] == true);
     assert_eq!((&own["starts"], &own["selfTest"]["failures"]), (&json!(1), &json!([])));
     assert_eq!(store.ask("PATCH /v1/twins/label%237/reported", r#"{"price": 1.99}"#).0, 202);
@@ -47,7 +47,7 @@ fn a_program_reports_follows_desired_and_answers_calls() {
 
 #[test]
 fn prices_and_reports_survive_a_kill_while_the_line_is_down() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     assert_eq!(store.ask("PUT /v1/twins/label-7", "").0, 204);
     let mut stream = store.send("GET /v1/events", "");
     store.desire("label-7", json!({"price": 1.49}));
@@ -76,9 +76,9 @@ fn prices_and_reports_survive_a_kill_while_the_line_is_down() {
 
 #[test]
 fn a_silent_label_loses_the_price_of_a_deleted_twin_and_gets_that_of_the_recreated_one() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     let client = store.client();
-    let until_price = |store: &Store, id: &str, price: Value| {
+    let until_price = |store: &AgentSite, id: &str, price: Value| {
         wait_for(id, || store.ask(&format!("GET /v1/twins/{id}"), "").1, |twin| twin["desired"]["price"] == price);
     };
     let create = |id: &str, site: &str, price: f64| {
@@ -112,7 +112,7 @@ fn a_silent_label_loses_the_price_of_a_deleted_twin_and_gets_that_of_the_recreat
 
 #[test]
 fn bad_requests_are_refused_and_every_described_route_exists() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     for (request, body, status) in [
         ("PATCH /v1/twins/a/reported", "price=1", 400),
         ("PATCH /v1/twins/a/reported", "[1]", 400),
@@ -143,7 +143,7 @@ fn bad_requests_are_refused_and_every_described_route_exists() {
 
 #[test]
 fn corrected_maps_count_as_applied_and_a_refused_report_is_named() {
-    let mut store = Store::start(&["--broker", "mqtt://127.0.0.1:1"]);
+    let mut store = AgentSite::start(&["--broker", "mqtt://127.0.0.1:1"]);
     let map = json!({"topic": "doors/{name}", "twin": "{name}", "reported": {"open": "contact"}});
     store.desire(BOX, json!({"mqtt": {"doors": map}}));
     store.until_state(BOX, "/mqtt/doors/topic", ConvergenceState::Rejected);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twin_node_harness::http;
 use twin_testkit::blocking::wait_for;
 
-use crate::store::{Store, TIMEOUT};
+use crate::store::{AgentSite, TIMEOUT};
 
 const CODE: &str =
     "export const add = ({ call, state }) => ({ state: state + 1, reply: [state + 1, call.caller.name] });
@@ -14,18 +14,18 @@ export const refuse = () => ({ error: { code: 'sold-out' } });
 export const beep = () => ({ invoke: { name: 'beep', payload: 2 } });
 export const turn = ({ method }) => ({ state: method.error ?? method.payload });";
 
-fn call(store: &Store, twin: &str, name: &str, key: &str) -> (u16, Value) {
+fn call(store: &AgentSite, twin: &str, name: &str, key: &str) -> (u16, Value) {
     let request = http::Request::new(format!("POST /v1/twins/{twin}/calls/{name}")).header("Idempotency-Key", key);
     request.body("{}").send(http::unix(store.socket(), TIMEOUT).unwrap()).unwrap().status_and_json()
 }
 
-fn local_state(store: &Store) -> Value {
+fn local_state(store: &AgentSite) -> Value {
     store.ask("GET /v1/twins/scale", "").1["behaviour"]["state"].take()
 }
 
 #[test]
 fn a_store_behaviour_answers_offline_and_once_and_other_calls_need_the_line() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     let rest = store.rest();
     rest.put("twins/stock", json!({"site": "s1"})).expect(201);
     rest.put(

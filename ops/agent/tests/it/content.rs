@@ -11,7 +11,7 @@ use twin_node_harness::http::{Incoming, Request, Response, tcp, unix};
 use twin_testkit::blocking::wait_for;
 use twin_testkit::ports::free_local;
 
-use crate::store::{Process, Store, TIMEOUT};
+use crate::store::{AgentSite, Process, TIMEOUT};
 
 /// A public key generated for this test. `SIGNATURE` is its signature of the bytes `firmware`.
 const KEY: &str = "vendor=RWQitcXBj014pK5+MyZuT1bKF61wHNA/VT0Qe+VcZnXZi8DwI9xS9S3V";
@@ -30,28 +30,28 @@ fn remote(address: SocketAddr, request: &str, headers: &str) -> Response {
     exchange(tcp(address, TIMEOUT).unwrap(), request, headers)
 }
 
-fn local(store: &Store, state_dir: &str, request: &str) -> Response {
+fn local(store: &AgentSite, state_dir: &str, request: &str) -> Response {
     exchange(unix(store.dir.path().join(state_dir).join("agent.sock"), TIMEOUT).unwrap(), request, "")
 }
 
-pub(crate) fn rest(store: &Store, method: &str, path: &str, media_type: &str, body: &[u8]) -> Value {
+pub(crate) fn rest(store: &AgentSite, method: &str, path: &str, media_type: &str, body: &[u8]) -> Value {
     let (status, body) = store.rest().send(method, path, &[("Content-Type", media_type)], Some(body)).status_and_json();
     assert!((200..300).contains(&status), "{path}: {body}");
     body
 }
 
-pub(crate) fn upload(store: &Store, bytes: &[u8]) -> ContentId {
+pub(crate) fn upload(store: &AgentSite, bytes: &[u8]) -> ContentId {
     let id = ContentId::from_slice(digest(&SHA256, bytes).as_ref()).unwrap();
     rest(store, "PUT", &format!("content/{id}?name=a.mp4"), "application/octet-stream", bytes);
     id
 }
 
-fn set_rate(store: &Store, rate: Option<u64>) {
+fn set_rate(store: &AgentSite, rate: Option<u64>) {
     let body = json!({"bytesPerSecond": rate}).to_string();
     rest(store, "PUT", "sites/s1/content-rate", "application/json", body.as_bytes());
 }
 
-fn transfers(store: &Store) -> Value {
+fn transfers(store: &AgentSite) -> Value {
     rest(store, "GET", "sites/s1/content", "application/json", b"")
 }
 
@@ -60,7 +60,7 @@ fn in_state<'a>(transfers: &'a Value, state: &str) -> Vec<&'a Value> {
 }
 
 /// Starts another box, which serves one screen whose `desired` references `content`.
-fn start_box(store: &Store, name: &'static str, content: ContentId) -> (&'static str, SocketAddr, Process) {
+fn start_box(store: &AgentSite, name: &'static str, content: ContentId) -> (&'static str, SocketAddr, Process) {
     let address = free_local();
     let agent = store.add_box(name, &address.to_string());
     assert_eq!(local(store, name, &format!("PUT /v1/twins/screen-{name}")).status, 204);
@@ -70,7 +70,7 @@ fn start_box(store: &Store, name: &'static str, content: ContentId) -> (&'static
 
 #[test]
 fn a_content_crosses_the_line_once_although_its_fetcher_is_killed() {
-    let mut store = Store::start(&["--content-keys", KEY]);
+    let mut store = AgentSite::start(&["--content-keys", KEY]);
     let video: Vec<u8> = (0..16 * CHUNK_BYTES + 5).map(|at| (at % 251) as u8).collect();
     let (id, firmware, unnamed) = (upload(&store, &video), upload(&store, b"firmware"), upload(&store, b"secret"));
     set_rate(&store, Some(0));
@@ -121,7 +121,7 @@ fn a_content_crosses_the_line_once_although_its_fetcher_is_killed() {
 
 #[test]
 fn the_box_and_the_node_serve_conditional_requests_and_simple_clients() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let firmware = vec![7; CHUNK_BYTES + 5];
     let id = upload(&store, &firmware);
     let (_, address, _agent) = start_box(&store, "bs-2", id);

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use twin_client::{ApiPath, Request};
 use twin_testkit::blocking::wait_for;
 
-use crate::store::{BOX, Store};
+use crate::store::{AgentSite, BOX};
 
 /// Waits until the twin's `availability` on the node equals `expected`, ignoring `since`. Returns the twin's
 /// `connectionState`.
 #[track_caller]
-fn until_node_shows(store: &Store, id: &str, expected: &Value) -> Value {
+fn until_node_shows(store: &AgentSite, id: &str, expected: &Value) -> Value {
     let request = Request::get(ApiPath::new("twins").segment(id).unwrap());
     let client = store.client();
     let read = || {
@@ -25,11 +25,11 @@ fn until_node_shows(store: &Store, id: &str, expected: &Value) -> Value {
     wait_for(id, read, |twin| twin["availability"] == *expected)["connectionState"].take()
 }
 
-fn local(store: &Store, id: &str) -> Value {
+fn local(store: &AgentSite, id: &str) -> Value {
     store.ask(&format!("GET /v1/twins/{id}"), "").1["availability"].take()
 }
 
-fn declare(store: &Store, id: &str, body: &Value) {
+fn declare(store: &AgentSite, id: &str, body: &Value) {
     assert_eq!(store.ask(&format!("PUT /v1/twins/{id}/availability"), &body.to_string()), (204, Value::Null));
 }
 
@@ -39,7 +39,7 @@ fn lapsed() -> Value {
 
 #[test]
 fn declarations_and_unknown_values_show_on_the_box_and_on_the_node() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     declare(&store, "fridge", &json!({"state": "polled", "leaseSeconds": 3600}));
     assert_eq!(until_node_shows(&store, "fridge", &json!({"state": "polled"})), "Connected");
     for (declared, connection) in [
@@ -72,7 +72,7 @@ fn declarations_and_unknown_values_show_on_the_box_and_on_the_node() {
 
 #[test]
 fn a_lapsed_lease_makes_a_device_offline_and_a_restart_makes_none_healthy() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     declare(&store, "lapsed", &json!({"state": "polled", "leaseSeconds": 1}));
     assert_eq!(until_node_shows(&store, "lapsed", &lapsed()), "Disconnected");
     assert_eq!(local(&store, "lapsed"), lapsed());
@@ -94,7 +94,7 @@ fn a_lapsed_lease_makes_a_device_offline_and_a_restart_makes_none_healthy() {
 
 #[test]
 fn bad_declarations_change_nothing() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let long = "x".repeat(201);
     for body in [
         json!({}),
@@ -142,7 +142,7 @@ fn bad_declarations_change_nothing() {
 
 #[test]
 fn a_half_closed_request_is_answered_and_a_closed_stream_frees_its_slot() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let half_closed = |request: &str, body: &str| {
         let mut stream = store.send(request, body);
         stream.get_ref().shutdown(Shutdown::Write).unwrap();

@@ -6,21 +6,21 @@ use serde_json::{Value, json};
 use twin_client::ConvergenceState;
 use twin_testkit::blocking::wait_for;
 
-use crate::store::{BOX, Store};
+use crate::store::{AgentSite, BOX};
 
 /// Waits until the driver's event stream delivers `map`, and returns the map's revision.
-fn revision_of(store: &Store, name: &str, map: &Value) -> u64 {
+fn revision_of(store: &AgentSite, name: &str, map: &Value) -> u64 {
     let lines = store.send(&format!("GET /v1/drivers/{name}/events"), "").lines();
     let mut events = lines.filter_map(|line| serde_json::from_str::<Value>(line.unwrap().strip_prefix("data: ")?).ok());
     events.find(|event| event["map"] == *map && event["site"] == "s1").unwrap()["revision"].as_u64().unwrap()
 }
 
-fn answer(store: &Store, name: &str, body: &Value) -> u16 {
+fn answer(store: &AgentSite, name: &str, body: &Value) -> u16 {
     store.ask(&format!("PUT /v1/drivers/{name}/status"), &body.to_string()).0
 }
 
 /// Posts a driver's poll results, and returns the reason for each twin that was refused.
-fn deliver(store: &Store, name: &str, polls: &Value) -> Value {
+fn deliver(store: &AgentSite, name: &str, polls: &Value) -> Value {
     let (status, mut body) = store.ask(&format!("POST /v1/drivers/{name}/polls"), &polls.to_string());
     assert_eq!(status, 200, "{body}");
     body["refused"].take()
@@ -30,13 +30,13 @@ fn polled(seconds: u64) -> Value {
     json!({"state": "polled", "leaseSeconds": seconds, "cause": "Driver a"})
 }
 
-fn availability(store: &Store, id: &str) -> Value {
+fn availability(store: &AgentSite, id: &str) -> Value {
     store.ask(&format!("GET /v1/twins/{id}"), "").1["availability"].take()
 }
 
 #[test]
 fn a_map_is_applied_only_once_its_driver_has_accepted_it() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     store.desire(BOX, json!({"drivers": {"a": {"x": 1, "y": 1}, "absent": {"x": 1}}}));
     let revision = revision_of(&store, "a", &json!({"x": 1, "y": 1}));
     assert_eq!(answer(&store, "a", &json!({"revision": revision + 1})), 409);
@@ -59,7 +59,7 @@ fn a_map_is_applied_only_once_its_driver_has_accepted_it() {
 
 #[test]
 fn a_refused_poll_renews_no_lease_and_does_not_block_other_devices() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let polls = json!([
         {"twin": "good", "reported": {"air": 4}, "unknown": {"/coil": "shorted"}, "availability": polled(3600)},
         {"twin": "bad-value", "reported": {"$n": 1}, "availability": polled(3600)},
@@ -78,7 +78,7 @@ fn a_refused_poll_renews_no_lease_and_does_not_block_other_devices() {
 
 #[test]
 fn a_twin_has_one_driver() {
-    let mut store = Store::start(&["--buses", "tcp://127.0.0.1:1"]);
+    let mut store = AgentSite::start(&["--buses", "tcp://127.0.0.1:1"]);
     let modbus = json!({
         "buses": {"bus": "tcp://127.0.0.1:1"}, "models": {"model": {"air": "input 0 i16"}},
         "units": {"unit": {"twin": "wired", "bus": "bus", "unit": 1, "model": "model"}},
@@ -97,7 +97,7 @@ fn a_twin_has_one_driver() {
 
 #[test]
 fn a_lease_keeps_its_cause_across_a_restart() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     assert_eq!(store.ask("PUT /v1/twins/fridge/availability", &polled(2).to_string()).0, 204);
     store.restart_agent();
     let offline = wait_for("the lease's end", || availability(&store, "fridge"), |found| found["state"] == "offline");

@@ -6,7 +6,7 @@ use serde_json::json;
 use twin_client::ConvergenceState;
 use twin_visible_skip::skipped;
 
-use crate::store::{Process, Store, TIMEOUT};
+use crate::store::{AgentSite, Process, TIMEOUT};
 
 #[test]
 fn the_python_and_javascript_examples_show_a_price_and_blink() {
@@ -15,7 +15,7 @@ fn the_python_and_javascript_examples_show_a_price_and_blink() {
             skipped(&format!("the agent's example {file}: {interpreter} is not installed"));
             continue;
         }
-        let store = Store::start(&[]);
+        let store = AgentSite::start(&[]);
         let script = format!("{}/examples/{file}", env!("CARGO_MANIFEST_DIR"));
         let mut example =
             Process::start(Command::new(interpreter).arg(script).env("TWIN_AGENT_SOCKET", store.socket()));

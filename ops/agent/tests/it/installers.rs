@@ -15,7 +15,7 @@ use twin_node::restore::{RestoreOptions, restore};
 use twin_testkit::blocking::{until, wait_for};
 
 use crate::content::{rest, upload};
-use crate::store::{AGENT, BOX, Store, TIMEOUT};
+use crate::store::{AGENT, AgentSite, BOX, TIMEOUT};
 
 const KEY_ID: &[u8] = b"12345678";
 
@@ -43,7 +43,7 @@ impl Signer {
     }
 
     /// Uploads a signed script, and returns its reference, `content/ID`.
-    fn publish(&self, store: &Store, script: &str, comment: &str) -> String {
+    fn publish(&self, store: &AgentSite, script: &str, comment: &str) -> String {
         let script = format!("#!/bin/sh\n# {comment}\n{script}\n");
         let id = upload(store, script.as_bytes());
         rest(store, "PUT", &format!("content/{id}/signature"), "text/plain", self.sign(&script, comment).as_bytes());
@@ -52,7 +52,7 @@ impl Signer {
 }
 
 /// Restarts the agent with one installer, whose configuration is extended by `settings`.
-fn configure(store: &mut Store, signer: &Signer, settings: &str) {
+fn configure(store: &mut AgentSite, signer: &Signer, settings: &str) {
     let text =
         format!("[a]\nproperty = 'firmware'\nkey = '{}'\nmodel = 'm'\nfloor = '1.2'\n{settings}", signer.public_key());
     fs::write(store.dir.path().join("installers.toml"), text).unwrap();
@@ -60,25 +60,25 @@ fn configure(store: &mut Store, signer: &Signer, settings: &str) {
 }
 
 #[track_caller]
-fn rejection(store: &Store, twin: &str, value: &str) -> String {
+fn rejection(store: &AgentSite, twin: &str, value: &str) -> String {
     store.desire(twin, json!({ "firmware": value }));
     store.until_state(twin, "/firmware", ConvergenceState::Rejected)
 }
 
 #[track_caller]
-fn install(store: &Store, twin: &str, value: &str) {
+fn install(store: &AgentSite, twin: &str, value: &str) {
     store.desire(twin, json!({ "firmware": value }));
     store.until_reported(twin, |reported| reported["firmware"] == value);
 }
 
-fn runs(store: &Store) -> String {
+fn runs(store: &AgentSite) -> String {
     fs::read_to_string(store.dir.path().join("runs")).unwrap_or_default()
 }
 
 #[test]
 fn a_command_runs_only_for_a_signed_file_of_its_model_and_never_twice() {
     let signer = Signer::new(1);
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     configure(&mut store, &signer, "twins = ['fridge-*']\ncommand = ['/bin/sh']");
     assert_eq!(store.ask("PUT /v1/twins/fridge-1", "").0, 204);
     let note = r#"echo "$TWIN_ID $TWIN_VERSION" >> runs"#;
@@ -113,8 +113,8 @@ fn a_command_runs_only_for_a_signed_file_of_its_model_and_never_twice() {
 }
 
 /// A store with the devices `a`, `b` and `z`, whose installer runs the file with `./shell`.
-fn store_with_devices(signer: &Signer) -> Store {
-    let mut store = Store::start(&[]);
+fn store_with_devices(signer: &Signer) -> AgentSite {
+    let mut store = AgentSite::start(&[]);
     let shell = store.dir.path().join("shell");
     std::os::unix::fs::symlink("/bin/sh", &shell).unwrap();
     configure(&mut store, signer, &format!("twins = ['*']\ncommand = ['{}']", shell.display()));
@@ -122,7 +122,7 @@ fn store_with_devices(signer: &Signer) -> Store {
     store
 }
 
-fn serve_devices(store: &Store) {
+fn serve_devices(store: &AgentSite) {
     for id in ["a", "b", "z"] {
         assert_eq!(store.ask(&format!("PUT /v1/twins/{id}"), "").0, 204);
     }
@@ -140,7 +140,7 @@ fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed
         store.desire(id, json!({ "firmware": firmware }));
     }
     fs::write(dir.join("backup"), store.rest().send("POST", "backup", &[], None).expect(200).body).unwrap();
-    let until_answered = |store: &Store| {
+    let until_answered = |store: &AgentSite| {
         store.until_reported("a", |reported| reported["firmware"] == firmware);
         store.until_state("b", "/firmware", ConvergenceState::Rejected);
     };
@@ -236,7 +236,7 @@ fn a_missing_command_is_retried_with_the_files_name_and_its_service_outlives_the
 #[test]
 fn the_root_unit_verifies_the_file_by_its_own_settings_and_a_busy_unit_is_retried() {
     let signer = Signer::new(1);
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     let dir = store.dir.path().to_owned();
     configure(&mut store, &signer, "command = ['/bin/sh']\nsocket = 'root.sock'");
     fs::write(dir.join("root.toml"), fs::read_to_string(dir.join("installers.toml")).unwrap().replace("'1.2'", "'3'"))
@@ -268,7 +268,7 @@ fn the_root_unit_verifies_the_file_by_its_own_settings_and_a_busy_unit_is_retrie
 #[test]
 fn a_version_that_crashes_hangs_or_loses_power_is_rejected_and_no_report_is_lost() {
     let signer = Signer::new(1);
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     configure(&mut store, &signer, "agent = true");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let unconnected = format!(
@@ -276,7 +276,7 @@ fn a_version_that_crashes_hangs_or_loses_power_is_rejected_and_no_report_is_lost
         silent.local_addr().unwrap()
     );
     // Installs an agent version, sends a report while that version is on trial, and returns its process id.
-    let report_on_trial = |store: &Store, version: u32| {
+    let report_on_trial = |store: &AgentSite, version: u32| {
         let pid = store.dir.path().join("trial");
         drop(fs::remove_file(&pid));
         store.desire(
@@ -291,7 +291,7 @@ fn a_version_that_crashes_hangs_or_loses_power_is_rejected_and_no_report_is_lost
         );
         pid.trim().to_owned()
     };
-    let rejected = |store: &Store| store.until_state(BOX, "/firmware", ConvergenceState::Rejected);
+    let rejected = |store: &AgentSite| store.until_state(BOX, "/firmware", ConvergenceState::Rejected);
 
     let good = signer.publish(
         &store,

@@ -8,7 +8,7 @@ use twin_client::ConvergenceState;
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
 
-use crate::store::{AGENT, BOX, Process, Store};
+use crate::store::{AGENT, AgentSite, BOX, Process};
 
 pub(crate) struct Server {
     _process: Process,
@@ -89,7 +89,7 @@ fn maps_are_checked_whole_and_the_last_good_ones_run_after_a_restart() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (bus, silent_bus) =
         (format!("tcp://127.0.0.1:{}", server.port), format!("tcp://{}", silent.local_addr().unwrap()));
-    let mut store = Store::start(&["--buses", &format!("{bus},{silent_bus}")]);
+    let mut store = AgentSite::start(&["--buses", &format!("{bus},{silent_bus}")]);
     let mut maps = maps(&bus);
     maps["modbus"]["buses"]["silent"] = format!("{silent_bus}?timeout=1h").into();
     maps["modbus"]["units"]["a-silent"] = json!({"twin": "silent", "bus": "silent", "unit": 1, "model": "fridge"});

@@ -11,7 +11,7 @@ use twin_client::{ApiPath, Method, Request};
 use twin_testkit::blocking::wait_for;
 
 use crate::modbus::Server;
-use crate::store::{BOX, Store};
+use crate::store::{AgentSite, BOX};
 
 const NONE: u8 = 0;
 const ALL: u8 = 255;
@@ -73,10 +73,10 @@ fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     stream.read_exact(&mut frame[6..]).ok().map(|()| frame)
 }
 
-fn start() -> Option<(Server, Bridge, Store)> {
+fn start() -> Option<(Server, Bridge, AgentSite)> {
     let server = Server::start()?;
     let bridge = Bridge::start(&server);
-    let store = Store::start(&["--buses", &bridge.url]);
+    let store = AgentSite::start(&["--buses", &bridge.url]);
     store.desire(BOX, bridge.maps());
     store.until_reported("fridge", |reported| reported["temperature"] == 0);
     store.until_reported("meter", |reported| reported["volts"] == 230.1);
@@ -85,12 +85,12 @@ fn start() -> Option<(Server, Bridge, Store)> {
 
 /// Waits until a twin's `availability` satisfies `accept`, and returns the whole twin.
 #[track_caller]
-fn until_availability(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
+fn until_availability(store: &AgentSite, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
     until_twin(store, id, |twin| accept(&twin["availability"]))
 }
 
 #[track_caller]
-fn until_twin(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
+fn until_twin(store: &AgentSite, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
     let client = store.client();
     let request = Request::new(Method::GET, ApiPath::new("twins").segment(id).unwrap());
     wait_for(id, || client.send(&request).unwrap().json::<Value>().unwrap(), accept)
@@ -166,7 +166,7 @@ fn a_change_at_the_panel_stays_until_the_unit_itself_has_been_offline() {
     // The driver sends any write before its next poll. So if a second change at the panel is reported too, the driver
     // has not overwritten the first.
     let mut value = 10;
-    let mut change_at_panel = |store: &Store| {
+    let mut change_at_panel = |store: &AgentSite| {
         for _ in 0..2 {
             value += 1;
             server.mbpoll(&format!("-t 4 -r 0 {value}"));

@@ -10,7 +10,7 @@ use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
 
-use crate::store::{BOX, Process, Store};
+use crate::store::{AgentSite, BOX, Process};
 
 pub(crate) const MOSQUITTO: &str = "/usr/sbin/mosquitto";
 
@@ -31,7 +31,7 @@ fn a_bridge_reports_gets_commands_and_loses_nothing_while_the_agent_restarts() {
         assert!(client("mosquitto_pub", topic).args(["-m", payload]).status().unwrap().success());
     };
     let mut store =
-        Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
+        AgentSite::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
 
     store.desire(BOX, json!({"mqtt": {"plugs": {"preset": "tasmota"}}}));
     assert!(store.until_state(BOX, "/mqtt", ConvergenceState::Rejected).contains("TWIN_AGENT_COMMAND_TOPICS=cmnd/"));
@@ -104,7 +104,7 @@ fn a_broker_with_tls_is_used_only_if_its_certificate_is_from_the_given_ca() {
 
     write("ca.pem", &foreign.cert.pem());
     let url = format!("mqtts://127.0.0.1:{tls_port}?ca={}", dir.path().join("ca.pem").display());
-    let mut store = Store::start(&["--broker", &url]);
+    let mut store = AgentSite::start(&["--broker", &url]);
     store.desire(BOX, json!({"mqtt": {"zigbee": {"preset": "zigbee2mqtt", "readOnly": true}}}));
     let failures = || store.ask("GET /v1/status", "").1["selfTest"]["failures"].to_string();
     wait_for("the refused certificate", failures, |failures| failures.contains("invalid peer certificate"));
@@ -144,7 +144,8 @@ fn a_refused_filter_or_command_leaves_the_connection_to_the_others() {
     );
     until("the broker", || TcpStream::connect(format!("127.0.0.1:{port}")));
 
-    let store = Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
+    let store =
+        AgentSite::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
     store.desire(
         BOX,
         json!({"mqtt": {"plugs": {"preset": "tasmota", "readOnly": true}, "zigbee": {"preset": "zigbee2mqtt"}}}),

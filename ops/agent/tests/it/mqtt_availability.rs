@@ -9,13 +9,13 @@ use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
 
-use crate::store::{BOX, Process, Store};
+use crate::store::{AgentSite, BOX, Process};
 
 const MOSQUITTO: &str = "/usr/sbin/mosquitto";
 
 /// Waits until a twin's `availability` satisfies `accept`, and returns the twin.
 #[track_caller]
-fn until_availability(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
+fn until_availability(store: &AgentSite, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
     let path = format!("twins/{}", id.replace('%', "%25"));
     let twin = || store.rest().get(&path).json();
     wait_for(id, twin, |twin| accept(&twin["availability"]))
@@ -41,7 +41,7 @@ fn a_will_a_broken_probe_and_a_dead_broker_show_in_the_twins() {
         assert!(client("mosquitto_pub", topic).args(["-m", payload]).args(flags).status().unwrap().success());
     };
     let broker = start_broker();
-    let store = Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}")]);
+    let store = AgentSite::start(&["--broker", &format!("mqtt://127.0.0.1:{port}")]);
     let self_test = || store.ask("GET /v1/status", "").1["selfTest"].take();
     // Create the twin over REST, since an availability message does not create it.
     store.rest().put("twins/s1-plug", json!({"site": "s1"})).expect(201);
@@ -78,7 +78,7 @@ fn a_will_a_broken_probe_and_a_dead_broker_show_in_the_twins() {
 
 #[test]
 fn a_dead_broker_without_a_known_device_is_a_fault_of_the_box() {
-    let store = Store::start(&["--broker", &format!("mqtt://127.0.0.1:{}", free_port())]);
+    let store = AgentSite::start(&["--broker", &format!("mqtt://127.0.0.1:{}", free_port())]);
     store.desire(BOX, json!({"mqtt": {"plugs": {"preset": "tasmota", "readOnly": true}}}));
     store.until_reported(BOX, |reported| reported["selfTest"]["boxFailures"].to_string().contains("mqtt broker"));
 }

@@ -13,10 +13,10 @@ use twin_node_harness::http;
 use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
-use crate::store::{AGENT, BOX, Store, TIMEOUT};
+use crate::store::{AGENT, AgentSite, BOX, TIMEOUT};
 
 /// Sends a REST request to the node. If `body` is null, the request has no body.
-fn rest(store: &Store, method: Method, path: &str, body: Value) -> Value {
+fn rest(store: &AgentSite, method: Method, path: &str, body: Value) -> Value {
     let (first, others) = path.split_once('/').unwrap_or((path, ""));
     let segments = others.split('/').filter(|segment| !segment.is_empty());
     let request =
@@ -25,7 +25,7 @@ fn rest(store: &Store, method: Method, path: &str, body: Value) -> Value {
 }
 
 /// Sends a request as a handheld that trusts the box's certificate.
-fn handheld(store: &Store, (address, token): (SocketAddr, &str), request: &str, body: &str) -> (u16, Value) {
+fn handheld(store: &AgentSite, (address, token): (SocketAddr, &str), request: &str, body: &str) -> (u16, Value) {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(store.dir.path().join("state/handhelds.pem")).unwrap()).unwrap();
     let config = ClientConfig::builder_with_provider(twin_tls_client::crypto_provider());
@@ -37,22 +37,22 @@ fn handheld(store: &Store, (address, token): (SocketAddr, &str), request: &str, 
     request.body(body).send(stream).unwrap().status_and_json()
 }
 
-fn until_local(store: &Store, id: &str, accept: impl FnMut(&Value) -> bool) -> Value {
+fn until_local(store: &AgentSite, id: &str, accept: impl FnMut(&Value) -> bool) -> Value {
     wait_for(id, || store.ask(&format!("GET /v1/twins/{id}"), "").1, accept)
 }
 
-fn until_judged(store: &Store) {
+fn until_judged(store: &AgentSite) {
     wait_for("all edits are judged", || store.ask("GET /v1/status", "").1, |status| status["pendingEdits"] == 0);
 }
 
-fn alarms(store: &Store) -> Vec<String> {
+fn alarms(store: &AgentSite) -> Vec<String> {
     store.client().alarms(&AlarmFilter::default()).map(|alarm| alarm.unwrap().name).collect()
 }
 
 #[test]
 fn a_handheld_edits_prices_offline_and_the_cluster_judges_them_on_return() {
     let address = free_local();
-    let mut store = Store::start(&["--handhelds", &address.to_string()]);
+    let mut store = AgentSite::start(&["--handhelds", &address.to_string()]);
     store.until_reported(BOX, |reported| reported["handhelds"]["pin"].is_string());
     let token = rest(&store, Method::POST, "tokens", json!({"name": "manager", "scope": "edit", "site": "s1"}));
     let manager = (address, token["token"].as_str().unwrap());
@@ -78,7 +78,7 @@ fn a_handheld_edits_prices_offline_and_the_cluster_judges_them_on_return() {
 
     store.stop_node();
     store.restart_agent();
-    let edit = |store: &Store, who: (SocketAddr, &str), label: &str| {
+    let edit = |store: &AgentSite, who: (SocketAddr, &str), label: &str| {
         handheld(store, who, &format!("PATCH /v1/twins/{label}/desired"), r#"{"price": 1.49}"#).0
     };
     assert_eq!([edit(&store, manager, "label-7"), edit(&store, manager, "label-8")], [202, 202]);
@@ -118,7 +118,7 @@ fn a_handheld_edits_prices_offline_and_the_cluster_judges_them_on_return() {
 #[test]
 fn a_handheld_at_the_wrong_box_is_told_which_box_serves_the_device() {
     let address = free_local();
-    let mut store = Store::start(&["--handhelds", &address.to_string()]);
+    let mut store = AgentSite::start(&["--handhelds", &address.to_string()]);
     let token = rest(&store, Method::POST, "tokens", json!({"name": "manager", "scope": "edit", "site": "s1"}));
     let manager = (address, token["token"].as_str().unwrap());
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/price"]}));
@@ -138,7 +138,7 @@ fn a_handheld_at_the_wrong_box_is_told_which_box_serves_the_device() {
 
 #[test]
 fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     assert_eq!(store.ask("PUT /v1/twins/fridge", "").0, 204);
     store.desire("fridge", json!({"fan": false}));
     let rule = json!({"run": "store", "when": "properties.reported.temperature > 8", "for": "PT1S", "desired": {"fan": true}, "alarm": {}});
@@ -171,7 +171,7 @@ fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
 #[test]
 fn an_online_box_follows_new_rules_at_once_and_their_deletion_stops_the_fan() {
     let begun = tokio::time::Instant::now();
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     assert_eq!(store.ask("PATCH /v1/twins/fridge/reported", r#"{"temperature": 9}"#).0, 202);
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
     for (limit, is_on) in [(8, true), (10, false), (7, true)] {
@@ -191,7 +191,7 @@ fn an_online_box_follows_new_rules_at_once_and_their_deletion_stops_the_fan() {
 #[test]
 fn the_scale_decides_offline_and_its_doubts_and_failure_reach_the_cluster_once() {
     const SCALE: &str = include_str!("../../../../docs/behaviours/scale.js");
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     store.client().put_site("hq", &SiteSettings::default()).unwrap();
     rest(&store, Method::PUT, "twins/classifier", json!({"site": "hq"}));
     let collect =
@@ -213,10 +213,10 @@ fn the_scale_decides_offline_and_its_doubts_and_failure_reach_the_cluster_once()
     store.restart_agent();
     until_local(&store, "scale", |twin| twin["behaviour"]["name"] == "scale" && twin["desired"]["product"] == "none");
     // Force a save: the agent responds to this request only after the twins are saved.
-    let flush = |store: &Store| assert_eq!(store.ask("PUT /v1/twins/scale", "").0, 204);
+    let flush = |store: &AgentSite| assert_eq!(store.ask("PUT /v1/twins/scale", "").0, 204);
     flush(&store);
 
-    let weigh = |store: &Store, product: Value, confidence: f64| {
+    let weigh = |store: &AgentSite, product: Value, confidence: f64| {
         let report = json!({"guess": {"product": product, "confidence": confidence}});
         assert_eq!(store.ask("PATCH /v1/twins/scale/reported", &report.to_string()).0, 202);
     };
@@ -250,10 +250,10 @@ fn the_scale_decides_offline_and_its_doubts_and_failure_reach_the_cluster_once()
 
 #[test]
 fn a_revoked_box_refuses_edits_across_restarts_until_it_connects_again() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     assert_eq!(store.ask("PUT /v1/twins/label-7", "").0, 204);
     let is_refused =
-        |store: &Store| store.ask("PATCH /v1/twins/label-7/desired", r#"{"price": 1.49}"#).1["code"] == "revoked";
+        |store: &AgentSite| store.ask("PATCH /v1/twins/label-7/desired", r#"{"price": 1.49}"#).1["code"] == "revoked";
     assert!(!is_refused(&store));
     store.client().remove_gateway("s1", "bs-1").unwrap();
     until("the revocation", || is_refused(&store));
@@ -272,7 +272,7 @@ fn a_revoked_box_refuses_edits_across_restarts_until_it_connects_again() {
 
 #[test]
 fn the_first_report_of_a_device_triggers_its_rule_and_its_behaviour() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
     let rule = json!({"run": "store", "when": "properties.reported.temperature > 8", "desired": {"fan": true}});
     rest(&store, Method::PUT, "rules/warm", rule);

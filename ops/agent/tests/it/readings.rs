@@ -5,11 +5,11 @@ use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 
-use crate::store::Store;
+use crate::store::AgentSite;
 
 /// Starts a store with a temperature series in steps of ten seconds, and a store rule for warm fridges.
-fn watched_store() -> Store {
-    let store = Store::start(&[]);
+fn watched_store() -> AgentSite {
+    let store = AgentSite::start(&[]);
     let series = json!({"path": "properties.reported.temperature", "step": "10s", "keep": "1d"});
     assert_eq!(store.rest().put("series/temperature", series).status, 201);
     let rule = json!({"when": "properties.reported.temperature > 8", "alarm": {}, "run": "store"});
@@ -17,21 +17,21 @@ fn watched_store() -> Store {
     store
 }
 
-fn report(store: &Store, values: &Value, age_s: Option<u64>) {
+fn report(store: &AgentSite, values: &Value, age_s: Option<u64>) {
     let at = age_s.map(|age_s| format!("?at={}", rfc3339(SystemClock::new().wall().minus_ms(age_s * 1000))));
     let request = format!("PATCH /v1/twins/fridge/reported{}", at.unwrap_or_default());
     assert_eq!(store.ask(&request, &values.to_string()).0, 202);
 }
 
-fn poll(store: &Store) {
+fn poll(store: &AgentSite) {
     store.ask("PUT /v1/twins/fridge/availability", r#"{"state": "polled", "leaseSeconds": 600}"#);
 }
 
-fn open_alarms(store: &Store) -> usize {
+fn open_alarms(store: &AgentSite) -> usize {
     store.rest().get("alarms?state=open").json()["items"].as_array().unwrap().len()
 }
 
-fn points(store: &Store) -> Vec<Value> {
+fn points(store: &AgentSite) -> Vec<Value> {
     let from = rfc3339(SystemClock::new().wall().minus_ms(1_800_000));
     store.rest().get(&format!("twins/fridge/series/temperature?from={from}")).json()["points"]
         .as_array()
@@ -90,10 +90,10 @@ fn a_number_that_the_box_has_never_seen_expires_too() {
 
 #[test]
 fn a_box_without_its_state_does_not_serve_its_former_devices() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     poll(&store);
     let connection =
-        |store: &Store, id: &str| store.rest().get(&format!("twins/{id}")).json()["connectionState"].take();
+        |store: &AgentSite, id: &str| store.rest().get(&format!("twins/{id}")).json()["connectionState"].take();
     wait_for("the attach", || connection(&store, "fridge"), |state| *state == "Connected");
     store.terminate_agent();
     std::fs::remove_dir_all(store.socket().parent().unwrap()).unwrap();
@@ -105,7 +105,7 @@ fn a_box_without_its_state_does_not_serve_its_former_devices() {
 
 #[test]
 fn a_first_event_creates_its_twin_under_open_enrolment() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     assert_eq!(store.ask("POST /v1/twins/button/events/pressed", "{}").0, 202);
     wait_for("the twin", || store.rest().get("twins/button").status, |status| *status == 200);
     let status = wait_for("the event", || store.ask("GET /v1/status", "").1, |status| status["backlog"] == 0);
@@ -116,7 +116,7 @@ fn a_first_event_creates_its_twin_under_open_enrolment() {
 fn a_value_that_expires_in_an_outage_stays_unknown_after_its_device_is_released() {
     let mut store = watched_store();
     assert_eq!(store.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online", "expect": "2s"}"#).0, 204);
-    let let_expire = |store: &Store| {
+    let let_expire = |store: &AgentSite| {
         report(store, &json!({"temperature": 4}), None);
         let battery_only = || {
             report(store, &json!({"battery": 90}), None);
@@ -125,7 +125,7 @@ fn a_value_that_expires_in_an_outage_stays_unknown_after_its_device_is_released(
         wait_for("the expiry", battery_only, |reported| *reported == json!({"battery": 90}));
     };
     let is_unknown =
-        |store: &Store| store.rest().get("twins/fridge").json()["availability"].to_string().contains("temperature");
+        |store: &AgentSite| store.rest().get("twins/fridge").json()["availability"].to_string().contains("temperature");
     // The first expiry confirms that the box knows that the value is monitored.
     let_expire(&store);
     store.stop_node();

@@ -28,7 +28,7 @@ pub(crate) fn ask_agent(state_dir: &Path, request: &str, body: &str) -> (u16, Va
 }
 
 /// A node and an agent. The fields are dropped in order: the agent, the node, and then their directory.
-pub(crate) struct Store {
+pub(crate) struct AgentSite {
     agent: Option<Process>,
     node: Option<BlockingNode>,
     pub(crate) quic: SocketAddr,
@@ -36,7 +36,7 @@ pub(crate) struct Store {
     pub(crate) dir: TempDir,
 }
 
-impl Store {
+impl AgentSite {
     /// Starts the node and the agent, and waits until the box's twin reports its first self-test.
     pub(crate) fn start(flags: &[&str]) -> Self {
         let (flags, dir) = (flags.iter().map(ToString::to_string).collect(), tempfile::tempdir().unwrap());

@@ -4,11 +4,11 @@ use serde_json::json;
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::time_text::{parse_time, rfc3339};
 
-use crate::store::Store;
+use crate::store::AgentSite;
 
 #[test]
 fn a_program_dates_its_reports_and_implausible_times_are_counted() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let measured = SystemClock::new().wall().minus_ms(3_600_000);
     let report = format!("PATCH /v1/twins/fridge/reported?at={}", rfc3339(measured));
     assert_eq!(store.ask(&report, r#"{"temperature": 4}"#).0, 202);

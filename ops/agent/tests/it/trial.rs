@@ -5,11 +5,11 @@ use std::process::Command;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
-use crate::store::{AGENT, BOX, Store};
+use crate::store::{AGENT, AgentSite, BOX};
 
 #[test]
 fn try_refuses_the_maps_that_the_node_refuses_and_names_the_same_rule() {
-    let store = Store::start(&[]);
+    let store = AgentSite::start(&[]);
     let map = json!({"topic": "doors/{name}", "twin": "{name}", "reported": {"open": "/contact", "other": "/b"}});
     let good = json!({"desired": {"mqtt": {"doors": map}}}).to_string();
     let many = |count: usize, text: &str| {

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 use twin_client::{Enrolment, SiteSettings, Update};
 use twin_testkit::blocking::wait_for;
 
-use crate::store::Store;
+use crate::store::AgentSite;
 
 #[test]
 fn unknown_devices_are_bounded_and_block_no_registered_one() {
-    let mut store = Store::start(&[]);
+    let mut store = AgentSite::start(&[]);
     let mut registered = SiteSettings::default();
     registered.enrolment = Some(Enrolment::Registered);
     store.client().put_site("s1", &registered).unwrap();

@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use twin_node::{Node, NodeError, NodeOptions};
 
 use crate::http::{Endpoint, Request};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn api_routes_refuse_a_missing_or_wrong_token() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let good = format!("Bearer {}", client.token);
     for path in ["twins", "twins/t", "twins/t/desired/a", "sites", "nodes", "events", "twins/t/events", "nothing"] {
@@ -42,7 +42,7 @@ async fn api_routes_refuse_a_missing_or_wrong_token() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn health_metrics_and_documentation_need_no_token() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for path in
         ["/healthz", "/readyz", "/metrics", "/openapi.json", "/docs/", "/docs/index.html", "/docs/swagger-ui.css"]

@@ -8,13 +8,12 @@ use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
 use twin_gateway::limits::OUTBOX_BYTES_MIN;
-use twin_gateway::{Credentials, Gateway, Options, Report, ReportError, Severity};
+use twin_gateway::{Gateway, Options, Report, ReportError, Severity};
 use twin_node::{Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 /// The node's admission budget, in bytes. Far less than one gateway keeps in flight, so the node stays saturated.
 const TINY_BUDGET_BYTES: usize = 64 * 1024;
@@ -35,8 +34,7 @@ impl SaturatedNode {
         let node = start_node(options).await;
         let client = client_of(&node);
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
-        let made = client.post("sites/store/gateways", json!({"name": "g1"})).expect(201);
-        let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
+        let credentials = client.add_gateway("store", "g1");
         let mut options = Options::new(node.quic_addr().to_string(), credentials, dir.path().join("outbox"));
         options.outbox_bytes_max = OUTBOX_BYTES_MIN;
         options.coalesce = false;

@@ -3,12 +3,11 @@
 use serde_json::{Value, json};
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, shut_down, start_node};
 
 use crate::cells::{answered, put, three};
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 /// Sites that alternate between two cells in list order.
 const STORES: [(&str, &str); 4] = [("a", "first"), ("b", "berlin"), ("c", "first"), ("d", "berlin")];
@@ -168,7 +167,5 @@ async fn lists_queries_and_exports_cover_all_cells_at_any_node() {
     }
     assert_eq!(pages(client, "twins?limit=7&consistency=stale", "twins"), by_site);
     assert_eq!(export(client, "consistency=stale").len(), 16);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -1,11 +1,12 @@
 //! The audit log: who changed what and from where, and which requests were refused.
 
 use serde_json::{Value, json};
+use twin_node_harness::client_of;
 use twin_testkit::blocking::wait_for;
 
 use crate::batch_stream::Batch;
 use crate::http::Client;
-use crate::world::{World, client_of, start_in};
+use crate::temp_node::{TempNode, start_in};
 
 fn entries(client: &Client, query: &str) -> Vec<Value> {
     client.get(&format!("audit{query}")).expect(200).json()["entries"].as_array().unwrap().clone()
@@ -13,7 +14,7 @@ fn entries(client: &Client, query: &str) -> Vec<Value> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_is_logged_with_who_what_where_and_outcome() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/s", json!({"enrolment": "open"})).expect(201);
     client.post("sites/s/gateways", json!({"name": "g"})).expect(201);
@@ -70,7 +71,7 @@ async fn twin_writes_get_one_audit_entry_per_request_and_entries_survive_a_resta
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn import_is_logged_as_a_change_once_its_first_credentials_take_effect() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let mut import = Batch::open_at(&client, "imports");
     let mut send = |item: Value| {
@@ -105,14 +106,13 @@ async fn import_is_logged_as_a_change_once_its_first_credentials_take_effect() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn repeated_auth_failures_are_logged_once_and_all_counted() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let stranger = Client { addr: client.addr, token: "a-guess".to_owned() };
     for _ in 0..50 {
         stranger.get("twins").problem(401);
     }
-    let reader = client.post("tokens", json!({"name": "reader", "scope": "read"})).expect(201).json();
-    let reader = Client { addr: client.addr, token: reader["token"].as_str().unwrap().to_owned() };
+    let reader = client.add_token(json!({"name": "reader", "scope": "read"}));
     reader.put("sites/s", json!({})).problem(403);
     // Security events are written asynchronously, without delaying their request.
     let logged = wait_for("both security events", || entries(&client, "?kind=security"), |logged| logged.len() >= 2);
@@ -153,7 +153,7 @@ async fn a_repeated_refusal_gets_one_line_and_a_count_in_either_series() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_is_logged_with_or_without_keys_and_takes_no_body() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.send("POST", "backup", &[("Content-Length", "0")], None).expect(200);
     client.send("POST", "backup?keys=false", &[("Content-Length", "0")], None).expect(200);

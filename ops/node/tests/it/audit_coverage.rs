@@ -9,7 +9,7 @@ use twin_wires::receiver::Receiver;
 
 use crate::automation::allowing;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 /// Non-GET operations that change nothing. `inviteToConsole` qualifies because its sign-in code has no effect until it
 /// is used, and its use is audited.
@@ -50,7 +50,7 @@ fn body_of(operation: &str, receiver: SocketAddr) -> Value {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_mutating_openapi_operation_is_audited_whatever_its_outcome() {
     let receiver = Receiver::start().unwrap().addr;
-    let world = World::start_with(|options| allowing(receiver, options)).await;
+    let world = TempNode::start_with(|options| allowing(receiver, options)).await;
     let client = world.client();
     let description = client.get("/openapi.json").expect(200).json();
     let mut asked = BTreeMap::new();

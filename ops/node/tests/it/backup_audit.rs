@@ -12,14 +12,13 @@ use serde_json::{Value, json};
 use twin_backup::BackupReader;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{NodeOptions, RunnerCommand};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, shut_down, start_node};
 use twin_testkit::test_size;
 
 use crate::cells::{answered, put, three_with};
 use crate::cells_moves::move_to;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 /// Each site and its cell.
 const SITES: [(&str, &str); 3] = [("store", "first"), ("east", "berlin"), ("west", "paris")];
@@ -223,9 +222,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     answered(replace, &[200]);
     move_to(client, "berlin");
     assert_eq!(answered(replace, &[200, 404]), json!({"omitted": []}));
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 
     let interruptions = traffic.interruptions.load(Relaxed);
     let mut unfinished_in_all = 0;

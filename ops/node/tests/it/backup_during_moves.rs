@@ -4,13 +4,12 @@ use serde_json::{Value, json};
 use twin_cluster::MoveBreakpoint;
 use twin_node::restore::{RestoreError, RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, shut_down, start_node};
 
 use crate::cells::{answered, put, three};
 use crate::cells_moves::move_to;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 const LABELS: [&str; 3] = ["twins/label-1", "twins/label-2", "twins/label-3"];
 /// Number of 28 KB twins. Enough to fill a connection's buffers, so that a backup stalls partway through these twins if
@@ -114,7 +113,5 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
         response.finish().unwrap().body
     });
     check_restored(backup).await.unwrap();
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 /// A device key of 18 bytes, in base64 as Azure IoT Hub exports it.
 const KEY: &str = "a2V5IG9mIGEgdmFsdmUgLi4u";
@@ -10,7 +10,7 @@ const KEY_BYTES: &[u8] = b"key of a valve ...";
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let device = json!({
         "id": "valve-1", "status": "enabled",

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use twin_gateway::{Gateway, Options};
 use twin_node::Node;
+use twin_node_harness::shut_down;
 use twin_wires::{NetworkImpairment, TestNetwork};
 
 use crate::cells::{add_gateway, answered, leader, put, three_with};
@@ -98,7 +99,5 @@ async fn backup_hold_delays_a_move_to_the_nearest_cell_and_is_shown_as_the_reaso
     await_explanation(&nodes, n1, &lines, |said| said["place"]["cell"] == "berlin").await;
 
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::http::Incoming;
-use crate::world::{SHORT_TIMEOUT, World};
+use crate::temp_node::{SHORT_TIMEOUT, TempNode};
 
 /// Number of 28 KB twins, enough to overflow the socket buffers of both ends.
 const TWINS: usize = 300;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn backup_outlasts_the_unread_timeout_of_other_responses() {
-    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
     let texts: serde_json::Map<_, _> = (0..7).map(|key| (format!("k{key}"), json!("x".repeat(4_000)))).collect();
     for twin in 0..TWINS {

@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use crate::batch_stream::{Batch, PATH, register, setting};
-use crate::world::World;
+use crate::temp_node::TempNode;
 use twin_node::{Node, NodeOptions};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 10_000).await;
     let body: String = (0..10_000).map(|n| setting(&format!("t-{n}"), n)).collect();
     let results = Batch::open(&world.client()).exchange(body);
@@ -38,7 +38,7 @@ async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn json_array_body_is_refused_and_applies_nothing() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let ndjson = [("Content-Type", "application/x-ndjson")];
     let item = |id: &str| format!("{{\"id\": \"{id}\", \"desired\": {{\"p\": 1}}}}");
@@ -71,7 +71,7 @@ async fn json_array_body_is_refused_and_applies_nothing() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn import_item_with_if_none_match_only_creates() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/by-hand", json!({"tags": {"a": 1}})).expect(201);
 
@@ -86,7 +86,7 @@ async fn import_item_with_if_none_match_only_creates() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn refused_line_gets_an_error_result_and_does_not_end_the_stream() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"a": 1}, "desired": {"p": 1}})).expect(201);
     let long = format!("{{\"id\": \"t\", \"desired\": {{\"x\": \"{}\"}}}}", "x".repeat(300 * 1024));
@@ -134,7 +134,7 @@ async fn refused_line_gets_an_error_result_and_does_not_end_the_stream() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn items_of_one_twin_take_effect_in_their_order() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 2).await;
     let body: String = (1..=3_000).map(|n| setting(&format!("t-{}", n % 2), n)).collect();
     let results = Batch::open(&world.client()).exchange(body);
@@ -149,7 +149,7 @@ async fn items_of_one_twin_take_effect_in_their_order() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn results_come_while_the_request_is_still_being_sent() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 1).await;
     let mut batch = Batch::open(&world.client());
     for n in 0..20 {
@@ -176,7 +176,7 @@ async fn batch_stalls_on_a_busy_node_instead_of_refusing_items() {
     for from in 0..10 {
         register(&node, &format!("t{from}"), 30).await;
     }
-    let client = crate::world::client_of(&node);
+    let client = twin_node_harness::client_of(&node);
     let body: String = (0..3_000).map(|n| setting(&format!("t{}-{}", n % 10, n / 10 % 30), n)).collect();
     let results = Batch::open(&client).exchange(body);
     assert_eq!(results.len(), 3_000);
@@ -191,7 +191,7 @@ async fn batch_stalls_on_a_busy_node_instead_of_refusing_items() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn leader_change_mid_batch_answers_every_line_and_keeps_acknowledged_writes() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 4_000).await;
     let client = world.client();
     let body: String = (0..40_000).map(|n| setting(&format!("t-{}", n % 4_000), n)).collect();
@@ -224,7 +224,7 @@ async fn leader_change_mid_batch_answers_every_line_and_keeps_acknowledged_write
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn batch_requires_post_ndjson_and_a_token() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let refused = client.send("GET", PATH, &[], None);
     assert_eq!(refused.problem(405), "method-not-allowed");

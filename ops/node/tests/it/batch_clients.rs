@@ -9,7 +9,7 @@ use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, NDJSON, PATH, Results, register, setting};
 use crate::http::{Endpoint, LAST_CHUNK, Request, write_chunk};
-use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
+use crate::temp_node::{NO_TIMEOUT, SHORT_TIMEOUT, TempNode};
 
 /// The timeout of the tests' waits. Exceeds both the node's timeout for a client that does not read and the operating
 /// system's timeout for unacknowledged TCP data.
@@ -35,7 +35,7 @@ fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn non_reading_client_is_limited_to_one_window_and_blocks_no_others() {
-    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
     let batch = Batch::open_with_small_buffers(&client);
@@ -56,7 +56,7 @@ async fn non_reading_client_is_limited_to_one_window_and_blocks_no_others() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_disconnected() {
-    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(SHORT_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
     let batch = Batch::open_with_small_buffers(&client);
@@ -72,7 +72,7 @@ async fn a_client_that_reads_nothing_is_disconnected() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_client_that_reads_late_gets_every_result() {
-    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
     let batch = Batch::open_with_small_buffers(&client);
@@ -104,7 +104,7 @@ async fn a_client_that_reads_late_gets_every_result() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn truncated_body_applies_complete_lines_and_reports_the_partial_one() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 3).await;
     let client = world.client();
     let whole = setting("t-0", 1) + &setting("t-1", 1);
@@ -147,7 +147,7 @@ async fn truncated_body_applies_complete_lines_and_reports_the_partial_one() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn batch_beyond_the_limit_of_open_batches_gets_429() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 1).await;
     let client = world.client();
     let mut open: Vec<Batch> = (0..16).map(|_| Batch::open(&client)).collect();
@@ -199,7 +199,7 @@ async fn concurrent_batches_share_one_limit_of_items_in_flight() {
     const SHARE_ITEMS_MAX: usize = 2_048;
     // An item's admission cost: its line, plus the overhead of a request and of a command.
     const ITEM_BYTES_MAX: usize = 512 + 512 + 100;
-    let world = World::start().await;
+    let world = TempNode::start().await;
     register(&world.node, "t", 1_600).await;
     let client = world.client();
     let batches: Vec<_> = (0..16)

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::batch_stream::{Batch, register, setting};
 use crate::http::Client;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const PATH: &str = "twins:batchGet";
 
@@ -20,7 +20,7 @@ fn in_flight(client: &Client) -> u64 {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_id_is_answered_in_order_with_the_same_twin_as_a_single_get() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     register(&world.node, "t", 3_000).await;
     let steered: String = (0..3_000).map(|n| setting(&format!("t-{n}"), n)).collect();
@@ -63,7 +63,7 @@ async fn each_id_is_answered_in_order_with_the_same_twin_as_a_single_get() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn read_sees_writes_committed_before_its_line_was_sent() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     register(&world.node, "t", 1).await;
     let mut readings = Batch::open_at(&client, PATH);
@@ -86,7 +86,7 @@ async fn batch_buffers_few_unread_results_of_large_twins() {
     const ITEMS: usize = 1_000;
     // Slightly more than the number of results that fit in the batch's 4 MiB window.
     const IN_FLIGHT_MAX: u64 = 150;
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let large: serde_json::Map<String, Value> = (0..8).map(|n| (format!("k{n}"), json!("x".repeat(4_000)))).collect();
     client.put("twins/large", json!({"desired": large})).expect(201);

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options, TwinLink};
 use twin_node::JoinOptions;
+use twin_node_harness::shut_down;
 
 use crate::cells::{add_gateway, answered, put, start, three};
 use crate::polling::until;
@@ -99,7 +100,5 @@ async fn cell_without_a_majority_spares_other_sites_and_is_named_in_partial_resu
     let list = Some(&b"id,price\nin-up,3\n"[..]);
     answered(|| client.send("PUT", "changes/list/list", &[("Content-Type", "text/csv")], list), &[200, 409]);
     completed("list", 3);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

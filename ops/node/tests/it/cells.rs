@@ -10,10 +10,10 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
 use twin_node::restore::recover::{RecoverOptions, recover};
 use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions};
+use twin_node_harness::{client_of, shut_down};
 
 use crate::http::{Client, Response};
 use crate::polling::until;
-use crate::world::client_of;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -79,14 +79,20 @@ pub(super) fn refused(ask: impl Fn() -> Response, status: u16) -> Value {
     answered(ask, &[status])["code"].clone()
 }
 
-/// Adds the gateway `g1` to the site `store`. If the gateway exists because an earlier attempt's response (with the
-/// credentials) was lost, removes the gateway and retries.
+/// Adds the gateway `g1` to the site `store`.
 #[track_caller]
 pub(super) fn add_gateway(client: &Client) -> Credentials {
+    add_named_gateway(client, "g1")
+}
+
+/// Adds a gateway to the site `store`. If the gateway exists because an earlier attempt's response (with the
+/// credentials) was lost, removes the gateway and retries.
+#[track_caller]
+pub(super) fn add_named_gateway(client: &Client, name: &str) -> Credentials {
     let add = || {
-        let made = client.post("sites/store/gateways", json!({"name": "g1"}));
+        let made = client.post("sites/store/gateways", json!({ "name": name }));
         if made.status == 409 {
-            answered(|| client.delete("sites/store/gateways/g1"), &[204, 404]);
+            answered(|| client.delete(&format!("sites/store/gateways/{name}")), &[204, 404]);
         }
         made
     };
@@ -186,9 +192,7 @@ async fn gateway_reports_into_a_cell_led_by_another_node_and_any_node_serves_its
     let version = answered(|| clients[0].get("twins/label"), &[200])["properties"]["reported"]["$version"].as_u64();
     gateway.shutdown().await;
     let from = folder.path().join(if leads == 0 { "n2" } else { "n1" });
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 
     // A recovery from one node's disk merges both cells into one.
     let to = folder.path().join("recovered");

@@ -1,6 +1,7 @@
 //! Imports and batches over several cells give the same results as with one cell, at any node.
 
 use serde_json::{Value, json};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, leader, put, three};
 use crate::http::Client;
@@ -95,9 +96,7 @@ async fn batch_items_are_routed_to_their_cells_and_results_keep_request_order() 
     let leaders = sites.map(|cell| leader(&clients[0], cell));
     let stays = ["n1", "n2", "n3"].iter().position(|name| leaders.iter().all(|leader| leader != name)).unwrap();
     let last = nodes.remove(stays);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
     let results = send(&clients[stays], "twins:batchGet", &[ids[0].clone(), "{}".to_owned(), ids[2].clone()]);
     assert_eq!(results.iter().map(is_retryable).collect::<Vec<_>>(), [true, false, true], "{results:?}");
     assert_eq!((&results[2]["id"], &results[2]["line"]), (&json!("t0"), &json!(3)));

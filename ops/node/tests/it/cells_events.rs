@@ -6,6 +6,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::shut_down;
 
 use crate::cells::{WAIT_TIMEOUT, add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_moves::move_to;
@@ -138,9 +139,7 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
     }
 
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 /// Returns the stream's resets and device event numbers, in order and without duplicates, until event `last` arrives or
@@ -193,7 +192,5 @@ async fn observer_gets_a_reset_event_in_place_of_events_from_the_sites_time_in_a
     expect_gap(admin, &format!("1:{id},2:{id}"));
 
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::shut_down;
 
 use crate::cells::{WAIT_TIMEOUT, add_gateway, answered, leader, put, three};
 use crate::http::Client;
@@ -94,7 +95,5 @@ async fn reports_take_effect_once_while_their_site_moves_between_cells() {
     assert!(last_version - version <= last - number, "none took effect twice: {last_version} {last}");
 
     Arc::into_inner(gateway).unwrap().shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

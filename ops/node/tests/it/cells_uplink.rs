@@ -3,26 +3,14 @@
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Lan, Options};
+use twin_gateway::{Gateway, Lan, Options};
+use twin_node_harness::shut_down;
 
-use crate::cells::{answered, leader, put, report, three};
+use crate::cells::{add_named_gateway, answered, leader, put, report, three};
 use crate::http::Client;
 use crate::polling::until;
 
 const GATEWAYS: [&str; 3] = ["g1", "g2", "g3"];
-
-/// Adds a gateway. If it exists because an earlier attempt's response (with the credentials) was lost, removes the
-/// gateway and retries.
-fn add_gateway(client: &Client, name: &str) -> Credentials {
-    let add = || {
-        let made = client.post("sites/store/gateways", json!({ "name": name }));
-        if made.status == 409 {
-            answered(|| client.delete(&format!("sites/store/gateways/{name}")), &[204, 404]);
-        }
-        made
-    };
-    Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
-}
 
 /// Waits until the site has only one connection, over which one gateway (the proxy) relays `followers` other gateways.
 /// Returns the proxy's name.
@@ -45,7 +33,7 @@ async fn proxy_and_proxied_gateways_reach_their_cell_through_a_non_leader() {
     // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "uplink": {"mode": "one"}, "place": {"cell": "berlin"}}));
-    let credentials = GATEWAYS.map(|name| add_gateway(n1, name));
+    let credentials = GATEWAYS.map(|name| add_named_gateway(n1, name));
     let wrong = &nodes[if leader(n1, "berlin") == "n3" { 1 } else { 2 }];
     let mut store = Vec::new();
     for ((name, credentials), host) in GATEWAYS.into_iter().zip(credentials).zip(2_u8..) {
@@ -73,7 +61,5 @@ async fn proxy_and_proxied_gateways_reach_their_cell_through_a_non_leader() {
     for (_, _, gateway) in store {
         gateway.shutdown().await;
     }
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use twin_node::{JoinOptions, NodeOptions};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, leader, start, three_with};
 use crate::polling::until;
@@ -32,9 +33,7 @@ async fn cell_takes_its_nodes_zone_and_leadership_returns_there_after_a_drain() 
     until(|| leader(n1, "berlin"), |leader| leader != "n2");
     answered(|| n1.send("POST", "nodes/n2/resume", &[], None), &[204]);
     until(|| leader(n1, "berlin"), |leader| leader == "n2");
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -69,7 +68,5 @@ async fn cell_confined_to_a_zone_has_all_replicas_there_or_is_refused() {
 
     // n4 cannot be removed: no other node in the zone could take over its replica.
     answered(|| n1.send("DELETE", "nodes/n4", &[], None), &[409]);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -4,11 +4,10 @@ use std::net::TcpStream;
 
 use rustls::{ClientConnection, StreamOwned};
 use twin_node::{CertificateFiles, Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_transports::tls::NodeCertificates;
 
 use crate::http::{Endpoint, Request};
-use crate::world::client_of;
 
 /// A TLS connection to the REST API that is kept alive.
 struct Tls(StreamOwned<ClientConnection, TcpStream>);

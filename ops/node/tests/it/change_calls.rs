@@ -9,11 +9,11 @@ use twin_core::ids::TwinId;
 use twin_gateway::MethodAnswer;
 
 use crate::cells::answered;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
 
 /// Makes the gateway serve these devices, and waits until the node has acknowledged one report from each device.
-async fn attach(store: &Store, names: impl Iterator<Item = String>) {
+async fn attach(store: &LiveSite, names: impl Iterator<Item = String>) {
     let mut receipts = Vec::new();
     for name in names {
         receipts.push(store.gateway.report(&TwinId::new(&name).unwrap(), &json!({"on": true})).await.unwrap());
@@ -23,14 +23,14 @@ async fn attach(store: &Store, names: impl Iterator<Item = String>) {
     }
 }
 
-fn completed(store: &Store) -> Value {
+fn completed(store: &LiveSite) -> Value {
     let change = || answered(|| store.client.get("changes/calls"), &[200]);
     until(change, |change| change["state"] == "completed" && change["counts"]["pending"] == 0)
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn method_change_counts_devices_by_result_and_cannot_be_reverted() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     store.gateway.on_method("reboot", |call| async move {
         let is_well = call.twin.as_str() == "well" && call.payload == "soon".into();
         MethodAnswer { status: if is_well { 200 } else { 500 }, payload: call.payload }
@@ -54,7 +54,7 @@ async fn method_change_counts_devices_by_result_and_cannot_be_reverted() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn leader_change_repeats_no_call_and_counts_calls_in_flight_as_unknown() {
     const DEVICES: usize = 200;
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let calls = Arc::new(Mutex::new(BTreeMap::<TwinId, u32>::new()));
     let (release, released) = watch::channel(false);
     let counted = calls.clone();

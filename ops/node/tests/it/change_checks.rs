@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::firmware::upload;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn missing_content_and_wrapped_patches_are_refused_in_plans_and_lists() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     let uploaded = upload(&store, "image");
     let missing = format!("content/{}/2.2.bin", "ab".repeat(32));
@@ -51,7 +51,7 @@ async fn missing_content_and_wrapped_patches_are_refused_in_plans_and_lists() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn previews_warn_of_versions_that_are_compared_as_text() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     for (twin, version) in [("old", "1.2.0"), ("new", "1.10.0")] {
         client.put(&format!("twins/{twin}"), json!({"tags": {"v": version}})).expect(201);
@@ -68,7 +68,7 @@ async fn previews_warn_of_versions_that_are_compared_as_text() {
     client
         .post("changes", json!({"id": "up", "where": "VERSION(tags.v) < '1.9.0'", "tags": {"due": true}}))
         .expect(201);
-    store.until("twins/old", |twin| twin["tags"]["due"] == true);
+    store.client.wait_for("twins/old", |twin| twin["tags"]["due"] == true);
     assert_eq!(client.get("changes/up").expect(200).json()["twins"], 1);
     store.gateway.shutdown().await;
     store.world.node.shutdown().await;

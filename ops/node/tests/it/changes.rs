@@ -6,27 +6,15 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
-use twin_testkit::blocking::wait_for;
 
-use crate::gateway::Store;
-use crate::http::Client;
-use crate::world::World;
+use crate::gateway::LiveSite;
+use crate::temp_node::TempNode;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Polls `path` until the response body satisfies `holds`, and returns the body.
-#[track_caller]
-fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let read = || {
-        let response = client.get(path);
-        (response.status, response.json())
-    };
-    wait_for(path, read, |(status, change)| *status == 200 && holds(change)).1
-}
-
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn change_counts_devices_by_progress_and_lists_the_late_ones() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     let labels = ["a", "b", "c", "d"].map(|name| TwinId::new(name).unwrap());
     for label in &labels {
@@ -62,7 +50,7 @@ async fn change_counts_devices_by_progress_and_lists_the_late_ones() {
         .await
         .unwrap();
     let path = "changes/prices?by=site";
-    let change = until(client, path, |change| {
+    let change = client.wait_for(path, |change| {
         change["state"] == "completed" && change["counts"]["applied"] == 2 && change["counts"]["delivered"] == 1
     });
     let expected = json!({
@@ -98,7 +86,7 @@ async fn change_counts_devices_by_progress_and_lists_the_late_ones() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);
     for n in 0..3 {
@@ -123,13 +111,13 @@ async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
     let now =
         json!({"id": "now", "where": "tags.n > 0", "desired": {"price": 2}, "tags": {"new": true}, "settle": "PT0S"});
     client.post("changes", now).expect(201);
-    until(&client, "changes/now", |change| change["state"] == "completed");
+    client.wait_for("changes/now", |change| change["state"] == "completed");
     assert_eq!([price(0), price(1), price(2)], [json!(1), json!(2), json!(2)]);
     client.patch("twins/l-2", json!({"desired": {"price": 5}})).expect(200);
     let reverts = steer("now/revert").expect(201).json();
     assert_eq!((&reverts["id"], &reverts["reverts"]), (&json!("now-revert"), &json!("now")));
     assert_eq!(steer("now/revert").expect(200).json()["id"], "now-revert");
-    until(&client, "changes/now-revert", |change| change["state"] == "completed");
+    client.wait_for("changes/now-revert", |change| change["state"] == "completed");
     assert_eq!([price(0), price(1), price(2)], [json!(1), json!(1), json!(5)]);
     assert_eq!(client.get("twins/l-1").expect(200).json()["tags"], json!({"n": 1}));
     let all = client.get("changes").expect(200).json();
@@ -140,7 +128,7 @@ async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn invalid_change_is_refused_with_its_reason_and_changes_nothing() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for (body, status, code, pointer) in [
         (json!({}), 422, "document-rule", "/id"),
@@ -172,7 +160,7 @@ async fn invalid_change_is_refused_with_its_reason_and_changes_nothing() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn faulty_list_lines_are_reported_before_any_twin_is_changed() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);
     for n in 0..3 {
@@ -216,7 +204,7 @@ async fn faulty_list_lines_are_reported_before_any_twin_is_changed() {
     // A corrected list replaces the faulty one, and the change starts.
     let answer = put(&[line("l-1", json!(2.49)), line("l-2", json!(5))]).expect(200).json();
     assert_eq!((&answer["refused"], &answer["change"]["twins"]), (&json!(0), &json!(2)));
-    until(&client, "changes/list", |change| change["state"] == "completed");
+    client.wait_for("changes/list", |change| change["state"] == "completed");
     assert_eq!([price(0), price(1), price(2)], [json!(1), json!(2.49), json!(5)]);
     assert_eq!(put(&[line("l-0", json!(9))]).problem(409), "change-begun");
 
@@ -226,13 +214,13 @@ async fn faulty_list_lines_are_reported_before_any_twin_is_changed() {
     let kind = [("Content-Type", "application/x-ndjson")];
     client.send("PUT", "changes/rest/twins", &kind, Some(body.as_bytes())).expect(200);
     client.send("POST", "changes/rest/resume", &[("Content-Length", "0")], None).expect(200);
-    until(&client, "changes/rest", |change| change["state"] == "completed");
+    client.wait_for("changes/rest", |change| change["state"] == "completed");
     assert_eq!(price(0), json!(8));
     world.node.shutdown().await;
 }
 
 /// Makes the gateway's only device reject the next price with a version above `after`.
-async fn reject_next_price(store: &Store, after: Version) {
+async fn reject_next_price(store: &LiveSite, after: Version) {
     loop {
         let change = tokio::time::timeout(DEADLINE, store.gateway.desired().recv()).await.unwrap().unwrap();
         if change.version > after {
@@ -246,14 +234,15 @@ async fn reject_next_price(store: &Store, after: Version) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn rejections_halt_a_running_change() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     let label = TwinId::new("a").unwrap();
     store.gateway.report(&label, &json!({"battery": 90})).await.unwrap().acked().await.unwrap();
     client.patch("twins/a", json!({"tags": {"kind": "label"}})).expect(200);
     let resume = |id: &str| client.send("POST", &format!("changes/{id}/resume"), &[("Content-Length", "0")], None);
     let stopped = |id: &str| {
-        until(client, &format!("changes/{id}"), |change| change["state"] == "paused" || change["state"] == "completed")
+        client
+            .wait_for(&format!("changes/{id}"), |change| change["state"] == "paused" || change["state"] == "completed")
     };
 
     // The device rejects the price after the only wave has been sent.
@@ -264,7 +253,7 @@ async fn rejections_halt_a_running_change() {
     let change = stopped("only");
     assert!(change["why"].as_str().is_some_and(|why| why.contains("1 of 1 devices")), "{change}");
     resume("only").expect(200);
-    until(client, "changes/only", |change| change["state"] == "completed");
+    client.wait_for("changes/only", |change| change["state"] == "completed");
 
     // The first wave's device applies the price, and rejects it only after the second wave has been sent.
     client.put("sites/far", json!({})).expect(201);
@@ -274,9 +263,9 @@ async fn rejections_halt_a_running_change() {
         "waves": [{"sites": ["store"]}, {"percent": 100}],
     });
     client.post("changes", canary).expect(201);
-    until(client, "twins/a", |twin| twin["properties"]["desired"]["price"] == 3);
+    client.wait_for("twins/a", |twin| twin["properties"]["desired"]["price"] == 3);
     store.gateway.report(&label, &json!({"price": 3})).await.unwrap().acked().await.unwrap();
-    until(client, "twins/e", |twin| twin["properties"]["desired"]["price"] == 3);
+    client.wait_for("twins/e", |twin| twin["properties"]["desired"]["price"] == 3);
     store.gateway.report(&label, &json!({"price": 1})).await.unwrap().acked().await.unwrap();
     reject_next_price(&store, Version::new(2)).await;
     let change = stopped("canary");

@@ -8,13 +8,12 @@ use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, Wave
 use twin_core::ids::ChangeId;
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, shut_down, start_node};
 
 use crate::all_cells::populate;
 use crate::cells::{WAIT_TIMEOUT, answered, three};
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 /// Waits until the change is completed and no twin is waiting. Returns the change with its per-site counts.
 fn completed(client: &Client, id: &str) -> Value {
@@ -64,9 +63,7 @@ async fn change_from_a_list_covers_all_cells_and_can_be_reverted_after_a_restore
     let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
     let backup = until(|| clients[2].send("POST", "backup", &[], None), |answer| answer.status == 200).body;
     std::fs::write(&from, backup).unwrap();
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
     let options = RestoreOptions {
         from,
         data_dir: data_dir.clone(),
@@ -129,7 +126,5 @@ async fn devices_of_an_azure_job_are_listed_from_all_cells_at_any_node() {
         assert_eq!(rows("SELECT TOP 4 * FROM devices.jobs"), all[..4]);
         assert_eq!(rows("SELECT * FROM devices.jobs WHERE deviceId = '1-3'"), ["1-3 failed", "1-3 cancelled"]);
     }
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

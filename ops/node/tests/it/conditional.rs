@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn conditional_writes_accept_the_etag_from_header_or_body() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let write =
         |header: &str, tag: &str| client.json("PATCH", "twins/t", &[(header, tag)], json!({"tags": {"n": tag}}));
@@ -36,7 +36,7 @@ async fn conditional_writes_accept_the_etag_from_header_or_body() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn if_match_any_on_a_missing_twin_is_412_for_put() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let refused = client.json("PUT", "twins/t", &[("If-Match", "*")], json!({}));
     assert_eq!(refused.problem(412), "precondition-failed");
@@ -46,7 +46,7 @@ async fn if_match_any_on_a_missing_twin_is_412_for_put() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn read_with_a_matching_if_none_match_gets_304() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"a": 1}})).expect(201);
     for path in ["twins/t", "twins/t/tags", "twins/t/tags/a", "twins/t/desired"] {

@@ -7,26 +7,24 @@ use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
 use crate::http::{Client, Response};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
-/// Limit on the total size of the console's page, script and style sheet, each gzipped separately.
-const BYTES_MAX: usize = 96_000;
+/// Limit on the total size of the console's page, modules and style sheet, as they are served.
+const BYTES_MAX: usize = 175_000;
 
-fn compressed_bytes(text: &str) -> usize {
+fn gunzip(bytes: &[u8]) -> Vec<u8> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), text).unwrap();
-    let gzip = Command::new("gzip").arg("-cn").arg(file.path()).output().unwrap();
-    assert!(gzip.status.success(), "{gzip:?}");
-    gzip.stdout.len()
+    std::fs::write(file.path(), bytes).unwrap();
+    Command::new("gzip").arg("-cd").arg(file.path()).output().unwrap().stdout
 }
 
 fn with_token(client: &Client, token: &Value) -> Client {
-    Client { addr: client.addr, token: token.as_str().unwrap().to_owned() }
+    client.with_token(token.as_str().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn console_files_are_served_with_a_strict_content_security_policy() {
-    let world = World::start().await;
+async fn console_files_are_served_compressed_and_with_a_strict_content_security_policy() {
+    let world = TempNode::start().await;
     let client = world.client();
     let (mut wanted, mut served, mut bytes) = (vec!["/".to_owned()], BTreeSet::new(), 0);
     while let Some(path) = wanted.pop() {
@@ -38,15 +36,21 @@ async fn console_files_are_served_with_a_strict_content_security_policy() {
         assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
         let known = [("If-None-Match", file.etag())];
         client.send_bare("GET", &path, &known, None).expect(304);
+
+        let gzipped = client.send_bare("GET", &path, &[("Accept-Encoding", "br, gzip"), known[0]], None).expect(200);
+        assert_eq!([gzipped.header("content-encoding"), gzipped.header("vary")], [Some("gzip"), Some("Accept-Encoding")]);
+        assert_eq!(gunzip(&gzipped.body), file.body, "{path}");
+        client.send_bare("GET", &path, &[("Accept-Encoding", "gzip"), ("If-None-Match", gzipped.etag())], None).expect(304);
+        client.send_bare("GET", &path, &[("Accept-Encoding", "gzip;q=0"), known[0]], None).expect(304);
+        bytes += gzipped.body.len();
+
         let text = String::from_utf8(file.body).unwrap();
-        bytes += compressed_bytes(&text);
         assert!(!text.contains("innerHTML"), "{path}: texts become markup");
-        let quoted = text.split(['"', '\'']);
-        wanted.extend(
-            quoted.filter(|text| text.starts_with("console/") && text.contains('.')).map(|path| format!("/{path}")),
-        );
+        let names = text.split(['"', '\'']).filter_map(|text| text.strip_prefix("console/").or(text.strip_prefix("./")));
+        let is_asset = |name: &&str| matches!(name.rsplit_once('.'), Some((_, "js" | "css")));
+        wanted.extend(names.filter(is_asset).map(|name| format!("/console/{name}")));
     }
-    assert_eq!(served.iter().collect::<Vec<_>>(), ["/", "/console/console.js", "/console/style.css"]);
+    assert!(served.contains("/console/style.css") && served.contains("/console/words.js"), "{served:?}");
     assert!(bytes < BYTES_MAX, "{bytes} bytes");
     assert_eq!(client.send_bare("GET", "/console/types.d.ts", &[], None).problem(404), "route-not-found");
     let docs = client.send_bare("GET", "/docs/", &[], None).expect(200);
@@ -61,7 +65,7 @@ fn exchange(client: &Client, code: &Value) -> Response {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn console_code_is_single_use_and_its_token_shares_the_parents_scope_and_revocation() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let desk = admin.post("tokens", json!({ "name": "desk", "scope": "read" })).expect(201).json();
     let desk = with_token(&admin, &desk["token"]);
@@ -100,7 +104,7 @@ async fn console_code_is_single_use_and_its_token_shares_the_parents_scope_and_r
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_session_cookie_needs_the_console_header_and_ends_at_sign_out() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     assert_eq!(admin.send("POST", "console:signIn", &[], None).problem(409), "not-a-console-token");
     let code = admin.send("POST", "console:invite", &[], None).expect(201).json()["code"].take();
@@ -129,7 +133,7 @@ async fn a_session_cookie_needs_the_console_header_and_ends_at_sign_out() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn search_text_has_the_id_and_all_tag_values_in_lower_case() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let tags = json!({ "title": "KÜHLUNG", "sku": 4711, "place": { "aisles": ["Dairy"] } });
     client.put("twins/Fridge-1", json!({ "tags": tags, "desired": { "note": "secret" } })).expect(201);
@@ -143,7 +147,7 @@ async fn search_text_has_the_id_and_all_tag_values_in_lower_case() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_admin_token_is_signed_in_to_a_bounded_number_of_consoles() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let sign_in = || {
         let code = admin.send("POST", "console:invite", &[], None).expect(201).json()["code"].take();
@@ -160,7 +164,7 @@ async fn one_admin_token_is_signed_in_to_a_bounded_number_of_consoles() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn summary_counts_gateways_and_twins_with_unapplied_properties() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/kassel", json!({})).expect(201);
     client.post("sites/kassel/gateways", json!({ "name": "gw-01" })).expect(201);

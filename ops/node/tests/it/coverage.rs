@@ -1,10 +1,11 @@
 //! Tests the coverage audit, which finds twins that no alarm rule watches, with a real gateway and across cells.
 
 use serde_json::{Value, json};
+use twin_node_harness::shut_down;
 
 use crate::automation::report;
 use crate::cells::{answered, put, three};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
 
 fn warm() -> Value {
@@ -13,9 +14,10 @@ fn warm() -> Value {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn removing_a_gateway_is_a_loss_of_coverage_even_while_it_is_offline() {
-    let store = Store::open().await;
-    let until_cause =
-        |cause: Value| store.until("sites/store/coverage", |page| page["items"][0].get("cause") == Some(&cause));
+    let store = LiveSite::open().await;
+    let until_cause = |cause: Value| {
+        store.client.wait_for("sites/store/coverage", |page| page["items"][0].get("cause") == Some(&cause))
+    };
     store.client.put("rules/warm", warm()).expect(201);
     report(&store.gateway, "fridge", 4.0).await;
     until_cause(Value::Null);
@@ -29,7 +31,8 @@ async fn removing_a_gateway_is_a_loss_of_coverage_even_while_it_is_offline() {
     );
 
     store.client.delete("sites/store/gateways/g1").expect(204);
-    let site = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string())["sites"][0].take();
+    let mut summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    let site = summary["sites"][0].take();
     assert_eq!(json!([site["problems"][0]["kind"], site["twins"]["unwatched"]]), json!(["unwatched", {"unserved": 1}]));
     store.world.node.shutdown().await;
 }
@@ -63,7 +66,5 @@ async fn moved_site_never_looks_healthy_from_a_stale_count_and_previews_sum_all_
         let counted = until(|| summary("moving"), |site| site["twins"].is_object());
         assert_eq!(counted["problems"][0]["kind"], "unwatched", "{counted}");
     }
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

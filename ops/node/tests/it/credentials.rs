@@ -1,43 +1,19 @@
 //! Tests gateway credentials: key rotation, two gateways using the same credentials, and devices that are not on the
 //! site's list.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options, Status, TwinLink};
+use twin_gateway::{Credentials, Status, TwinLink};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
-use crate::http::Client;
 use crate::polling::{connected, until};
-use crate::world::World;
+use crate::site::Site;
 
-struct Store {
-    world: World,
-    client: Client,
-    credentials: Credentials,
-    state: TempDir,
-}
-
-impl Store {
-    async fn open(site: Value) -> Self {
-        let world = World::start().await;
-        let client = world.client();
-        client.put("sites/store", site).expect(201);
-        let made = client.post("sites/store/gateways", json!({"name": "g1"})).expect(201);
-        let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
-        Self { world, client, credentials, state: tempfile::tempdir().unwrap() }
-    }
-
-    fn gateway(&self, credentials: &Credentials, state: &Path) -> Gateway {
-        let node = self.world.node.quic_addr().to_string();
-        Gateway::open(Options::new(node, credentials.clone(), state)).unwrap()
-    }
-
+impl Site {
     /// Rotates the gateway's key, and returns the new credentials. The old ones stay valid for `overlap_s` seconds.
-    fn rotate(&self, overlap_s: u64) -> Credentials {
+    fn rotate_secret(&self, overlap_s: u64) -> Credentials {
         let made = self.client.post("sites/store/gateways/g1/keys", json!({"overlapSeconds": overlap_s})).expect(201);
         assert_eq!(made.header("cache-control"), Some("no-store"));
         Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap()
@@ -63,20 +39,21 @@ fn notice(status: &Status) -> &str {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn old_credentials_work_after_a_rotation_until_they_are_revoked() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
+    let store = Site::open(json!({"enrolment": "open"})).await;
+    let initial = store.client.add_gateway("store", "g1");
     let label = TwinId::new("label").unwrap();
-    let old = store.gateway(&store.credentials, store.state.path());
+    let old = store.gateway(&initial, "state");
     connected(&old);
     let session = old.status().session;
-    let new = store.rotate(10_000);
-    assert_ne!(new.identity, store.credentials.identity);
+    let new = store.rotate_secret(10_000);
+    assert_ne!(new.identity, initial.identity);
     old.report(&label, &json!({"n": 1})).await.unwrap().acked().await.unwrap();
     assert_eq!(old.status().session, session, "the session goes on");
     let shown = store.client.get("sites/store").expect(200).json()["gateways"][0].take();
     assert!(shown["oldKeyUntil"].is_string(), "{shown}");
     // The old credentials still work for a new session on the same outbox.
     old.shutdown().await;
-    let again = store.gateway(&store.credentials, store.state.path());
+    let again = store.gateway(&initial, "state");
     connected(&again);
     // The operator revokes the old key before the overlap ends.
     store.client.delete("sites/store/gateways/g1/keys/old").expect(204);
@@ -84,7 +61,7 @@ async fn old_credentials_work_after_a_rotation_until_they_are_revoked() {
     assert!(["revoked", "bad-credential"].contains(&refusal(&ended)), "{ended:?}");
     until(|| again.status(), |status| refusal(status) == "bad-credential" || refusal(status) == "revoked");
     again.shutdown().await;
-    let replaced = store.gateway(&new, store.state.path());
+    let replaced = store.gateway(&new, "state");
     connected(&replaced);
     replaced.report(&label, &json!({"n": 2})).await.unwrap().acked().await.unwrap();
     assert_eq!(store.client.get("twins/label").expect(200).json()["properties"]["reported"]["n"], 2);
@@ -98,28 +75,29 @@ async fn old_credentials_work_after_a_rotation_until_they_are_revoked() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn old_credentials_expire_after_the_overlap_and_their_session_closes() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
-    let old = store.gateway(&store.credentials, store.state.path());
+    let store = Site::open(json!({"enrolment": "open"})).await;
+    let initial = store.client.add_gateway("store", "g1");
+    let old = store.gateway(&initial, "state");
     connected(&old);
-    let new = store.rotate(5);
+    let new = store.rotate_secret(5);
     connected(&old);
     let ended = until(|| old.status(), |status| !status.connected && status.refusal.is_some());
     assert!(["revoked", "bad-credential"].contains(&refusal(&ended)), "{ended:?}");
     old.shutdown().await;
-    let replaced = store.gateway(&new, store.state.path());
+    let replaced = store.gateway(&new, "state");
     connected(&replaced);
     // A rotation keeps the previous key valid during the overlap period. A further rotation without overlap invalidates
     // both earlier keys immediately.
-    let newest = store.rotate(10_000);
+    let newest = store.rotate_secret(10_000);
     connected(&replaced);
-    let after = store.rotate(0);
+    let after = store.rotate_secret(0);
     until(|| replaced.status(), |status| !status.connected);
     replaced.shutdown().await;
     let state = tempfile::tempdir().unwrap();
     let lost = store.gateway(&newest, state.path());
     until(|| lost.status(), |status| refusal(status) == "bad-credential");
     lost.shutdown().await;
-    let last = store.gateway(&after, store.state.path());
+    let last = store.gateway(&after, "state");
     connected(&last);
     last.shutdown().await;
     assert!(store.counted("credential-refused") >= 1);
@@ -130,11 +108,12 @@ async fn old_credentials_expire_after_the_overlap_and_their_session_closes() {
 /// then sent with the new credentials.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn no_report_is_lost_or_duplicated_when_old_credentials_expire() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
+    let store = Site::open(json!({"enrolment": "open"})).await;
+    let initial = store.client.add_gateway("store", "g1");
     let label = TwinId::new("label").unwrap();
-    let old = store.gateway(&store.credentials, store.state.path());
+    let old = store.gateway(&initial, "state");
     connected(&old);
-    let new = store.rotate(1);
+    let new = store.rotate_secret(1);
     let (mut last, mut after_end) = (0_u64, 0);
     let begun = Instant::now();
     while after_end < 20 {
@@ -152,7 +131,7 @@ async fn no_report_is_lost_or_duplicated_when_old_credentials_expire() {
         "the session ended"
     );
     old.shutdown().await;
-    let replaced = store.gateway(&new, store.state.path());
+    let replaced = store.gateway(&new, "state");
     replaced.drained().await.unwrap();
     let reported = store.client.get("twins/label").expect(200).json()["properties"]["reported"].take();
     assert_eq!(reported["n"], last);
@@ -167,11 +146,12 @@ async fn no_report_is_lost_or_duplicated_when_old_credentials_expire() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn second_use_of_a_credential_replaces_the_session_and_notifies_both_gateways() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
-    let owner = store.gateway(&store.credentials, store.state.path());
+    let store = Site::open(json!({"enrolment": "open"})).await;
+    let initial = store.client.add_gateway("store", "g1");
+    let owner = store.gateway(&initial, "state");
     connected(&owner);
     let elsewhere = tempfile::tempdir().unwrap();
-    let thief = store.gateway(&store.credentials, elsewhere.path());
+    let thief = store.gateway(&initial, elsewhere.path());
     let pushed_out = until(|| owner.status(), |status| refusal(status) == "replaced");
     assert!(!pushed_out.connected);
     until(|| thief.status(), |status| notice(status) == "credential-conflict");
@@ -186,12 +166,13 @@ async fn second_use_of_a_credential_replaces_the_session_and_notifies_both_gatew
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn deny_new_policy_refuses_the_second_session_and_keeps_the_first() {
-    let store = Store::open(json!({"enrolment": "open", "credentialConflict": "deny-new"})).await;
+    let store = Site::open(json!({"enrolment": "open", "credentialConflict": "deny-new"})).await;
+    let initial = store.client.add_gateway("store", "g1");
     let label = TwinId::new("label").unwrap();
-    let owner = store.gateway(&store.credentials, store.state.path());
+    let owner = store.gateway(&initial, "state");
     let session = connected(&owner).session;
     let elsewhere = tempfile::tempdir().unwrap();
-    let thief = store.gateway(&store.credentials, elsewhere.path());
+    let thief = store.gateway(&initial, elsewhere.path());
     let denied = until(|| thief.status(), |status| refusal(status) == "credential-in-use");
     assert!(!denied.connected);
     let told = until(|| owner.status(), |status| notice(status) == "credential-conflict");
@@ -203,7 +184,7 @@ async fn deny_new_policy_refuses_the_second_session_and_keeps_the_first() {
     thief.shutdown().await;
     owner.shutdown().await;
     let conflicts = store.counted("credential-conflict");
-    let again = store.gateway(&store.credentials, store.state.path());
+    let again = store.gateway(&initial, "state");
     let back = connected(&again);
     assert_eq!(store.counted("credential-conflict"), conflicts, "it was refused at first");
     assert_eq!(back.outbox, told.outbox);
@@ -219,7 +200,8 @@ async fn deny_new_policy_refuses_the_second_session_and_keeps_the_first() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn device_not_on_the_sites_list_is_refused_counted_and_logged() {
-    let store = Store::open(json!({"enrolment": "list"})).await;
+    let store = Site::open(json!({"enrolment": "list"})).await;
+    let initial = store.client.add_gateway("store", "g1");
     let devices = "sites/store/devices";
     let changed = store.client.post(devices, json!({"add": ["a", "b", "c", "a"]})).expect(200).json();
     assert_eq!(changed, json!({"added": 3, "removed": 0, "total": 3}));
@@ -233,7 +215,7 @@ async fn device_not_on_the_sites_list_is_refused_counted_and_logged() {
     assert_eq!(store.client.post(devices, json!({"add": ["a b"]})).problem(400), "bad-id");
     assert_eq!(store.client.post(devices, json!({"add": ["x"], "remove": ["x"]})).problem(400), "invalid");
 
-    let gateway = store.gateway(&store.credentials, store.state.path());
+    let gateway = store.gateway(&initial, "state");
     let (listed, beyond) = (TwinId::new("a").unwrap(), TwinId::new("made-up").unwrap());
     gateway.report(&listed, &json!({"n": 1})).await.unwrap().acked().await.unwrap();
     gateway.report(&beyond, &json!({"n": 1})).await.unwrap();
@@ -252,13 +234,14 @@ async fn device_not_on_the_sites_list_is_refused_counted_and_logged() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_that_trusts_another_ca_is_counted_and_logged_by_address() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
+    let initial = store.client.add_gateway("store", "g1");
     let other = tempfile::tempdir().unwrap();
-    let mut credentials = store.credentials.clone();
+    let mut credentials = initial.clone();
     credentials.ca = NodeCertificates::load_or_create(other.path(), SERVER_NAME, &[]).unwrap().ca_pem();
     let distrusting = || store.client.metric::<u64>("twinmesh_gateways_distrusting");
     assert_eq!(distrusting(), 0);
-    let gateway = store.gateway(&credentials, store.state.path());
+    let gateway = store.gateway(&credentials, "state");
     // The gateway keeps retrying, but it counts as one address and initially produces only one audit entry.
     until(|| store.counted("certificate-distrusted"), |times| *times >= 3);
     assert_eq!(distrusting(), 1);
@@ -268,7 +251,7 @@ async fn gateway_that_trusts_another_ca_is_counted_and_logged_by_address() {
     assert!(lines[0]["detail"].as_str().unwrap().contains("does not trust this node's CA"), "{lines:#?}");
     gateway.shutdown().await;
     // A gateway that trusts the current CA is not counted.
-    let gateway = store.gateway(&store.credentials, store.state.path());
+    let gateway = store.gateway(&initial, "state");
     connected(&gateway);
     assert_eq!(distrusting(), 1);
     gateway.shutdown().await;

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options, Report};
+use twin_gateway::{Gateway, Options, Report};
 use twin_node::NodeOptions;
-use twin_node_harness::start_node;
-
-use crate::world::client_of;
+use twin_node_harness::{client_of, start_node};
 
 const BUDGET_BYTES: usize = 64 * 1024;
 const GATEWAYS: usize = 4;
@@ -25,13 +23,11 @@ async fn credit_keeps_refusals_rare_when_backlogs_exceed_the_nodes_admission_bud
     let node = start_node(options).await;
     let client = client_of(&node);
     client.put("sites/store", json!({"enrolment": "open"})).expect(201);
-    let register = |n| client.post("sites/store/gateways", json!({"name": format!("g{n}")})).expect(201);
-    let registered: Vec<_> = (0..GATEWAYS).map(register).collect();
+    let registered: Vec<_> = (0..GATEWAYS).map(|n| client.add_gateway("store", &format!("g{n}"))).collect();
     let gateways: Vec<Gateway> = registered
-        .iter()
+        .into_iter()
         .enumerate()
-        .map(|(n, made)| {
-            let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
+        .map(|(n, credentials)| {
             let outbox = dir.path().join(format!("outbox-{n}"));
             let mut options = Options::new(node.quic_addr().to_string(), credentials, outbox);
             options.coalesce = false;

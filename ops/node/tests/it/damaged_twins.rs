@@ -4,12 +4,12 @@
 use serde_json::{Value, json};
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_storage::{Family, RowChange};
 
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::{World, client_of};
+use crate::temp_node::TempNode;
 
 fn ids(client: &Client, query: &str) -> Vec<Value> {
     let found = client.post("query", json!({ "query": query })).expect(200).json();
@@ -18,7 +18,7 @@ fn ids(client: &Client, query: &str) -> Vec<Value> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn incomplete_twin_is_skipped_by_scans_shown_as_a_problem_and_dropped_by_a_restore() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let damages = [
         ("no-desired", &[Family::TwinDesired][..]),

@@ -9,18 +9,19 @@ use twin_core::availability::WITHOUT_CONNECTION;
 use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Path, UnknownValue};
 use twin_node::NodeOptions;
+use twin_testkit::AheadClock;
 use twin_testkit::blocking::wait_for;
 
 use crate::automation::report;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
+use crate::temp_node::TempNode;
 use crate::wills::Device;
-use crate::world::{AheadClock, World};
 
 const LEASE: Duration = Duration::from_secs(3600);
 
-async fn store_with_clock() -> (Store, Arc<AheadClock>) {
+async fn store_with_clock() -> (LiveSite, Arc<AheadClock>) {
     let clock = Arc::new(AheadClock::default());
-    (Store::open_in(World::start_with_clock(clock.clone()).await), clock)
+    (LiveSite::open_in(TempNode::start_with_clock(clock.clone()).await), clock)
 }
 
 fn id(name: &str) -> TwinId {
@@ -33,8 +34,8 @@ fn members(list: &Value, member: &str) -> Vec<String> {
 
 /// Waits until exactly these alarms are open, and returns them.
 #[track_caller]
-fn open_alarms(store: &Store, names: &[&str]) -> Value {
-    store.until("alarms", |page| members(&page["items"], "name") == names)["items"].take()
+fn open_alarms(store: &LiveSite, names: &[&str]) -> Value {
+    store.client.wait_for("alarms", |page| members(&page["items"], "name") == names)["items"].take()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -46,12 +47,13 @@ async fn offline_device_and_sensor_fault_show_in_twins_events_queries_and_summar
     let unknown = UnknownValue::new(Path::from_keys(["temperature"]), "reads 0x8000", true);
     store.gateway.declare_unknown(&id("probe"), vec![unknown]).unwrap();
 
-    let dead = store.until("twins/dead", |twin| twin["availability"]["state"] == "offline");
+    let dead = store.client.wait_for("twins/dead", |twin| twin["availability"]["state"] == "offline");
     assert_eq!(
         json!([dead["connectionState"], dead["availability"]["reason"], dead["lastActivityTime"]]),
         json!(["Disconnected", "no response", null])
     );
-    let probe = store.until("twins/probe", |twin| twin["availability"]["unknown"]["/temperature"] == "reads 0x8000");
+    let probe =
+        store.client.wait_for("twins/probe", |twin| twin["availability"]["unknown"]["/temperature"] == "reads 0x8000");
     assert_eq!(json!([probe["connectionState"], probe["availability"]["state"]]), json!(["Connected", "polled"]));
     let (_, event) = std::iter::repeat_with(|| events.next()).find(|(kind, _)| kind == "availability").unwrap();
     assert_eq!(event["availability"], dead["availability"]);
@@ -67,7 +69,7 @@ async fn offline_device_and_sensor_fault_show_in_twins_events_queries_and_summar
         json!([{"faults": {"/temperature": "reads 0x8000"}}])
     );
 
-    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    let summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
     assert_eq!(
         members(&summary["sites"][0]["problems"], "message"),
         [
@@ -80,10 +82,10 @@ async fn offline_device_and_sensor_fault_show_in_twins_events_queries_and_summar
 
     store.gateway.declare(&id("dead"), Availability::polled(LEASE)).unwrap();
     store.gateway.declare_unknown(&id("probe"), Vec::new()).unwrap();
-    store.until("twins/dead", |twin| twin["connectionState"] == "Connected");
-    store.until("twins/probe", |twin| twin["availability"]["unknown"].is_null());
+    store.client.wait_for("twins/dead", |twin| twin["connectionState"] == "Connected");
+    store.client.wait_for("twins/probe", |twin| twin["availability"]["unknown"].is_null());
     clock.advance(Duration::from_secs(10));
-    store.until("sites:summary", |summary| {
+    store.client.wait_for("sites:summary", |summary| {
         summary["countedAt"].is_string() && summary["sites"][1]["problems"] == json!([])
     });
     store.world.node.shutdown().await;
@@ -98,13 +100,13 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         store.gateway.declare(fridge, Availability::offline_behind("Modbus bus cold", "connection refused")).unwrap();
     }
     for fridge in &fridges {
-        store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
+        store.client.wait_for(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
     }
     clock.advance(Duration::from_secs(300));
     // The outage has now lasted long enough for an alarm. If the site's system alarms were on, any change in
     // availability, even one device coming back online, would open the alarm.
     store.gateway.declare(&fridges[0], Availability::online()).unwrap();
-    store.until("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
+    store.client.wait_for("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
     open_alarms(&store, &[]);
 
     assert_eq!(store.client.put("sites/store", json!({"systemAlarms": "on"})).expect(200).json()["systemAlarms"], "on");
@@ -115,7 +117,8 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
     );
     assert!(alarm["details"]["devices"][5].as_str().unwrap().starts_with("fridge-"), "{alarm}");
     let problems =
-        store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string())["sites"][0]["problems"]
+        let summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+ summary["sites"][0]["problems"]
             .take();
     assert_eq!(
         members(&problems, "message")[1],
@@ -127,7 +130,7 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
     let last = fridges.iter().rfind(|fridge| !is_named(fridge)).unwrap();
     for fridge in fridges.iter().filter(|fridge| *fridge != last) {
         store.gateway.declare(fridge, Availability::polled(LEASE)).unwrap();
-        store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["state"] == "polled");
+        store.client.wait_for(&format!("twins/{fridge}"), |twin| twin["availability"]["state"] == "polled");
     }
     assert_eq!(members(&store.client.get("alarms").json()["items"], "name"), ["modbus-bus-cold-offline"]);
     store.gateway.declare(last, Availability::polled(LEASE)).unwrap();
@@ -150,7 +153,7 @@ async fn a_faulty_box_and_an_offline_gateway_have_alarms_without_a_rule() {
     assert_eq!(members(&problems, "kind"), ["alarms", "box-faults", "partly-offline"]);
 
     store.gateway.shutdown().await;
-    store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
+    store.client.wait_for("sites/store", |site| site["gateways"][0]["connected"] == false);
     clock.advance(Duration::from_secs(300));
     let alarms = open_alarms(&store, &["box-fault", "gateway-offline"]);
     assert_eq!(alarms[1]["details"]["gateways"], json!(["g1"]));
@@ -168,8 +171,8 @@ async fn a_renamed_device_is_a_problem_with_a_remedy_and_not_offline() {
     let (store, _) = store_with_clock().await;
     store.gateway.declare(&id("old"), Availability::offline("no response")).unwrap();
     store.gateway.declare(&id("old"), Availability::renamed(&id("new"))).unwrap();
-    store.until("twins/old", |twin| twin["availability"]["reason"] == "the device now reports as new");
-    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    store.client.wait_for("twins/old", |twin| twin["availability"]["reason"] == "the device now reports as new");
+    let summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
     let problems = &summary["sites"][0]["problems"];
     assert_eq!(members(problems, "kind"), ["renamed-devices"]);
     assert!(members(problems, "remedy")[0].contains("device replace"), "{problems}");
@@ -181,13 +184,13 @@ async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     const PASS: Duration = Duration::from_secs(61);
     let clock = Arc::new(AheadClock::default());
     let with_mqtt = |options| NodeOptions { clock: clock.clone(), mqtt: Some(([127, 0, 0, 1], 0).into()), ..options };
-    let world = World::start_with(with_mqtt).await;
+    let world = TempNode::start_with(with_mqtt).await;
     let [first, second, sleeper] = ["first", "second", "sleeper"].map(|id| {
         let registered = world.client().post("sites/default/mqtt-devices", json!({ "id": id })).expect(200).json();
         Device::online(&world.node, id, registered["key"].as_str().unwrap())
     });
     let state =
-        |world: &World, id: &str| world.client().get(&format!("twins/{id}")).json()["availability"]["state"].take();
+        |world: &TempNode, id: &str| world.client().get(&format!("twins/{id}")).json()["availability"]["state"].take();
     sleeper.leave();
     wait_for("the DISCONNECT", || state(&world, "sleeper"), Value::is_null);
     let world = world.restart_with(with_mqtt).await;
@@ -222,8 +225,8 @@ async fn devices_behind_an_offline_gateway_count_as_offline_and_one_that_posts_m
         report(&store.gateway, fridge, 4.0).await;
     }
     store.gateway.shutdown().await;
-    store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
-    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    store.client.wait_for("sites/store", |site| site["gateways"][0]["connected"] == false);
+    let summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
     assert_eq!(summary["sites"][0]["twins"]["offline"], 2);
     store.world.node.shutdown().await;
 }

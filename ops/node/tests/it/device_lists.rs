@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::http::{Client, Response, tcp};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const DEVICES: &str = "sites/default/devices";
 
@@ -27,7 +27,7 @@ fn send(client: &Client, lines: &str) -> Response {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn long_device_list_is_applied_whole_and_a_refused_list_changes_nothing() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let changed = send(&client, &lines("add", 0..66_000)).expect(200).json();
     assert_eq!(changed, json!({"added": 66_000, "removed": 0, "total": 66_000}));

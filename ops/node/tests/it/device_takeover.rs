@@ -3,63 +3,36 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
 use twin_core::limits::TAKEOVER_AFTER;
-use twin_core::numbers::WallTime;
 use twin_gateway::{Credentials, Gateway, Options, TwinLink, WaitingDevice};
+use twin_testkit::AheadClock;
 use twin_wires::{PartitionKind, TestNetwork};
 
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The system clock, with its monotonic time advanced by `ahead_ms`.
-struct AheadClock {
-    system: SystemClock,
-    ahead_ms: AtomicU64,
-}
-
-impl Clock for AheadClock {
-    fn wall(&self) -> WallTime {
-        self.system.wall()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.system.monotonic() + Duration::from_millis(self.ahead_ms.load(Ordering::SeqCst))
-    }
-}
-
 /// A node with the site `store`, to which the tests add gateways.
 struct Shop {
-    world: World,
+    world: TempNode,
     client: Client,
     clock: Arc<AheadClock>,
 }
 
 impl Shop {
     async fn open() -> Self {
-        let clock = Arc::new(AheadClock { system: SystemClock::new(), ahead_ms: AtomicU64::new(0) });
-        let world = World::start_with_clock(clock.clone()).await;
+        let clock = Arc::new(AheadClock::default());
+        let world = TempNode::start_with_clock(clock.clone()).await;
         let client = world.client();
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
         Self { world, client, clock }
-    }
-
-    fn pass(&self, time: Duration) {
-        self.clock.ahead_ms.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
-    }
-
-    fn credentials(&self, name: &str) -> Credentials {
-        let made = self.client.post("sites/store/gateways", json!({ "name": name })).expect(201);
-        Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap()
     }
 
     fn gateway(&self, credentials: &Credentials, state: &Path) -> Gateway {
@@ -118,7 +91,7 @@ fn why(gateway: &Gateway, twin: &TwinId) -> String {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_that_lost_its_state_folder_reattaches_its_devices_at_once() {
     let shop = Shop::open().await;
-    let credentials = shop.credentials("g1");
+    let credentials = shop.client.add_gateway("store", "g1");
     let (label, listens) = (id("label-1"), id("listens-only"));
     for price in [1.99, 2.99] {
         let state = folder();
@@ -138,24 +111,24 @@ async fn replacement_gateway_takes_over_the_devices_of_an_offline_box() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
     let (old_state, new_state) = (folder(), folder());
-    let broken = shop.gateway(&shop.credentials("g1"), old_state.path());
+    let broken = shop.gateway(&shop.client.add_gateway("store", "g1"), old_state.path());
     broken.attach(&listens).unwrap();
     example(&broken, &label, 1.99).await;
     attached(&broken, &listens);
     shop.unplug(broken).await;
 
-    let gateway = shop.gateway(&shop.credentials("g2"), new_state.path());
+    let gateway = shop.gateway(&shop.client.add_gateway("store", "g2"), new_state.path());
     gateway.attach(&listens).unwrap();
     example(&gateway, &label, 2.99).await;
     // The device `listens` is not taken over yet: g1 may just be restarting, and g2 has no report from this device.
     elsewhere(&gateway, &listens);
-    shop.pass(Duration::from_secs(10));
+    shop.clock.advance(Duration::from_secs(10));
     // The name of the serving gateway arrives in a separate frame, after the refusal.
     until(|| why(&gateway, &listens), |why| why.contains("gateway g1 serves the device"));
     let told =
         || shop.client.get("sites/store").expect(200).json()["gateways"][1]["status"]["devicesElsewhere"].clone();
     until(told, |devices| *devices == 1);
-    shop.pass(TAKEOVER_AFTER);
+    shop.clock.advance(TAKEOVER_AFTER);
     attached(&gateway, &listens);
     assert_eq!(gateway.status().waiting, []);
     gateway.shutdown().await;
@@ -167,7 +140,7 @@ async fn weeks_old_backlog_is_dead_lettered_and_takes_over_no_device() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
     let (old_state, new_state) = (folder(), folder());
-    let credentials = shop.credentials("g1");
+    let credentials = shop.client.add_gateway("store", "g1");
     let old = shop.gateway(&credentials, old_state.path());
     old.attach(&listens).unwrap();
     example(&old, &label, 1.99).await;
@@ -180,13 +153,13 @@ async fn weeks_old_backlog_is_dead_lettered_and_takes_over_no_device() {
     }
     offline.shutdown().await;
     drop(offline);
-    shop.pass(TAKEOVER_AFTER);
-    let gateway = shop.gateway(&shop.credentials("g2"), new_state.path());
+    shop.clock.advance(TAKEOVER_AFTER);
+    let gateway = shop.gateway(&shop.client.add_gateway("store", "g2"), new_state.path());
     gateway.attach(&listens).unwrap();
     example(&gateway, &label, 2.99).await;
     let numbers = (attached(&gateway, &label), attached(&gateway, &listens));
 
-    shop.pass(Duration::from_hours(21 * 24));
+    shop.clock.advance(Duration::from_hours(21 * 24));
     let old = shop.gateway(&credentials, old_state.path());
     old.attach(&label).unwrap();
     old.attach(&listens).unwrap();
@@ -195,7 +168,7 @@ async fn weeks_old_backlog_is_dead_lettered_and_takes_over_no_device() {
     let letters: Vec<String> = old.dead_letters().iter().map(|letter| letter.code.clone()).collect();
     assert_eq!(letters, ["superseded", "superseded"]);
     elsewhere(&old, &label);
-    shop.pass(Duration::from_secs(10));
+    shop.clock.advance(Duration::from_secs(10));
     until(|| why(&old, &listens), |why| why.contains("gateway g2 serves the device"));
     assert_eq!((attached(&gateway, &label), attached(&gateway, &listens)), numbers);
     assert_eq!((shop.reported(&label, "price"), shop.reported(&listens, "price")), (json!(2.99), Value::Null));
@@ -214,8 +187,8 @@ async fn takeovers_are_rate_limited_for_a_device_that_two_gateways_hear() {
     let label = id("label-1");
     let (one_state, other_state) = (folder(), folder());
     let gateways = [
-        shop.gateway(&shop.credentials("g1"), one_state.path()),
-        shop.gateway(&shop.credentials("g2"), other_state.path()),
+        shop.gateway(&shop.client.add_gateway("store", "g1"), one_state.path()),
+        shop.gateway(&shop.client.add_gateway("store", "g2"), other_state.path()),
     ];
     for gateway in &gateways {
         example(gateway, &label, 1.99).await;
@@ -224,7 +197,7 @@ async fn takeovers_are_rate_limited_for_a_device_that_two_gateways_hear() {
         for gateway in &gateways {
             gateway.report(&label, &json!({ "second": second })).await.unwrap();
         }
-        shop.pass(Duration::from_secs(1));
+        shop.clock.advance(Duration::from_secs(1));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let last = |link| match link {
@@ -248,7 +221,8 @@ async fn gateway_that_reconnects_first_after_an_outage_does_not_supersede_the_ot
     let (stayed, moved, states) = (id("stayed"), id("moved"), [folder(), folder()]);
     let (node, lines) = (shop.world.node.quic_addr(), [(); 2].map(|()| TestNetwork::new().unwrap()));
     let [g1, g2] = [0, 1].map(|at| {
-        let (line, credentials) = (lines[at].to(node).unwrap().to_string(), shop.credentials(["g1", "g2"][at]));
+        let (line, credentials) =
+            (lines[at].to(node).unwrap().to_string(), shop.client.add_gateway("store", ["g1", "g2"][at]));
         let mut options = Options::new(line, credentials, states[at].path());
         options.clock = shop.clock.clone();
         Gateway::open(options).unwrap()
@@ -267,13 +241,13 @@ async fn gateway_that_reconnects_first_after_an_outage_does_not_supersede_the_ot
     for price in 2..=20 {
         receipts.push(g1.report(&stayed, &json!({ "price": price })).await.unwrap());
         receipts.push(g1.report(&moved, &json!({ "price": price })).await.unwrap());
-        shop.pass(Duration::from_secs(1));
+        shop.clock.advance(Duration::from_secs(1));
     }
     lines[1].heal();
     until(|| g2.status().connected, |connected| *connected);
     receipts.push(g2.report(&moved, &json!({"price": 21})).await.unwrap());
     g2.attach(&stayed).unwrap();
-    shop.pass(Duration::from_secs(10));
+    shop.clock.advance(Duration::from_secs(10));
     until(|| why(&g2, &moved), |why| why.contains("reports from an outage"));
 
     lines[0].heal();

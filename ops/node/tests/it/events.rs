@@ -6,19 +6,20 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{Boot, OutboxId, Seq, Stay};
 use twin_core::value::Value;
 use twin_node::NodeOptions;
+use twin_node_harness::client_of;
 
-use crate::world::{NO_TIMEOUT, World, client_of, start_in};
+use crate::temp_node::{NO_TIMEOUT, TempNode, start_in};
 
 /// A lowered limit on open event streams, so that tests can reach it easily.
 const OBSERVER_LIMIT: usize = 16;
 
-async fn with_low_observer_limit() -> World {
-    World::start_with(|options| NodeOptions { observers_max: OBSERVER_LIMIT, ..options }).await
+async fn with_low_observer_limit() -> TempNode {
+    TempNode::start_with(|options| NodeOptions { observers_max: OBSERVER_LIMIT, ..options }).await
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn observers_receive_committed_changes_filtered_by_site_or_twin() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/a", json!({})).expect(201);
     let (mut all, mut of_a) = (client.observe("events"), client.observe("events?site=a"));
@@ -65,7 +66,7 @@ async fn two_thousand_observers_receive_a_change_and_other_clients_are_served() 
     if files.and_then(|files| files.parse::<u64>().ok()).is_none_or(|files| files < 10_000) {
         return twin_visible_skip::skipped("2,000 observers: `ulimit -n` is below 10,000");
     }
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let mut open: Vec<_> = (0..2_000).map(|_| client.observe("events")).collect();
     assert_eq!(client.get("events").problem(429), "busy");
@@ -78,7 +79,7 @@ async fn two_thousand_observers_receive_a_change_and_other_clients_are_served() 
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn resumed_observer_receives_many_missed_events_exactly_once() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let mut stays = client.observe("events");
     let begun = stays.next_id();
@@ -136,7 +137,7 @@ async fn head_request_uses_no_observer_slot() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn resumed_observer_receives_missed_events_before_new_ones() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let mut events = client.observe("events");
@@ -192,7 +193,7 @@ async fn unresumable_event_id_gets_a_reset_event() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn event_stream_is_filtered_by_prefix_and_path() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let mut place = client.observe("events?prefix=label-&path=/desired/price");
     for id in ["label-1", "screen-1"] {
@@ -218,7 +219,7 @@ async fn event_stream_is_filtered_by_prefix_and_path() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn event_stream_is_filtered_by_a_where_condition() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for (id, kind) in [("a", "screen"), ("b", "label"), ("c", "label")] {
         client.put(&format!("twins/{id}"), json!({"tags": {"kind": kind}})).expect(201);
@@ -246,7 +247,7 @@ async fn slow_observer_gets_the_count_of_missed_events_and_can_replay_them() {
     /// socket buffers of both ends.
     const EVENTS: usize = 16_000;
     const EVENT_BYTES: usize = 500;
-    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(NO_TIMEOUT).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let mut events = client.observe_narrowly("events");
@@ -295,7 +296,7 @@ async fn slow_observer_misses_no_acknowledged_device_event() {
     /// consist of numbers, which take many times more space in memory than as text.
     const EVENTS: i64 = 600;
     const NUMBERS: usize = 10_000;
-    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(NO_TIMEOUT).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let mut events = client.observe_narrowly("events");

@@ -7,7 +7,7 @@ use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, register, setting};
 use crate::http::Client;
-use crate::world::{SHORT_TIMEOUT, World};
+use crate::temp_node::{SHORT_TIMEOUT, TempNode};
 
 fn lines(body: &[u8]) -> Vec<Value> {
     body.split(|byte| *byte == b'\n')
@@ -37,7 +37,7 @@ fn put(client: &Client, site: &str, id: &str, n: usize) {
 }
 
 /// Creates three sites with five twins each, and 400 twins in the default site.
-async fn populate(world: &World) -> Client {
+async fn populate(world: &TempNode) -> Client {
     let client = world.client();
     for site in ["store-1", "store-10", "store-2"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -51,7 +51,7 @@ async fn populate(world: &World) -> Client {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = populate(&world).await;
     let all = export(&client, "");
     assert_eq!(all.len(), 415);
@@ -91,7 +91,7 @@ async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_resumes_from_a_cursor_without_gaps_or_duplicates() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = populate(&world).await;
     let of_a_question = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
     for filter in ["", "site=default&", "prefix=label&", "site=default&prefix=t-1&", of_a_question] {
@@ -111,7 +111,7 @@ async fn export_resumes_from_a_cursor_without_gaps_or_duplicates() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_by_prefix_finds_its_twins_across_many_sites() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for n in 0..150 {
         let site = SiteId::new(&format!("s{n:03}")).unwrap();
@@ -132,7 +132,7 @@ async fn export_by_prefix_finds_its_twins_across_many_sites() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn unread_export_stalls_and_times_out() {
     const TWINS: usize = 600;
-    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
     let large: serde_json::Map<String, Value> = (0..8).map(|n| (format!("k{n}"), json!("x".repeat(4_000)))).collect();
     let body = (0..TWINS).map(|n| json!({"id": format!("t-{n:03}"), "desired": large}).to_string() + "\n").collect();
@@ -151,7 +151,7 @@ async fn unread_export_stalls_and_times_out() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn import_keeps_the_sections_that_a_line_omits() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"aisle": 4}, "desired": {"price": 1}})).expect(201);
     let import = |line: Value| {
@@ -170,13 +170,13 @@ async fn import_keeps_the_sections_that_a_line_omits() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_imports_into_another_node_and_reimporting_changes_nothing() {
-    let from = World::start().await;
+    let from = TempNode::start().await;
     let source = populate(&from).await;
     Batch::open(&source).exchange((0..400).map(|n| setting(&format!("t-{n}"), n)).collect());
     let exported = String::from_utf8(source.get("exports").expect(200).body).unwrap();
     let all = export(&source, "");
 
-    let to = World::start().await;
+    let to = TempNode::start().await;
     let client = to.client();
     let results = Batch::open_at(&client, "imports").exchange(exported.clone());
     assert_eq!(results.len(), 415, "one for each twin, and none for the end mark");
@@ -209,7 +209,7 @@ async fn export_imports_into_another_node_and_reimporting_changes_nothing() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_import_replaces_tags_and_desired_whole_and_never_reported() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/store-1", json!({})).expect(201);
     client
@@ -246,7 +246,7 @@ async fn an_import_replaces_tags_and_desired_whole_and_never_reported() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_resumes_after_a_missing_cursor_site_and_flags_it() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/z", json!({})).expect(201);
     client.put("twins/a", json!({"site": "z"})).expect(201);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Enrolment, Gateway, OPEN_TUNNEL, Options, Value};
+use twin_node_harness::shut_down;
 
 use crate::cells::{WAIT_TIMEOUT, answered, leader, put, report, three};
-use crate::gateway::Store;
-use crate::http::Client;
+use crate::gateway::LiveSite;
 use crate::polling::until;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -54,17 +54,14 @@ async fn a_box_enrols_into_a_further_cell_and_every_node_reaches_it() {
         "the invitation is used up"
     );
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let admin = &store.client;
-    let token = admin.post("tokens", json!({"name": "manager", "scope": "steer", "site": "store"})).expect(201).json();
-    let manager = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let manager = admin.add_token(json!({"name": "manager", "scope": "steer", "site": "store"}));
     let accept = |serial: &str, name: &str| {
         admin.post("gateways:accept", json!({"serial": serial, "site": "store", "name": name}))
     };
@@ -101,7 +98,7 @@ async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
     for id in ["g1@store", "label"] {
         report(&store.gateway, &TwinId::new(id).unwrap(), 1).await;
     }
-    store.until("twins/label", |twin| twin["properties"]["desired"]["fan"] == true);
+    store.client.wait_for("twins/label", |twin| twin["properties"]["desired"]["fan"] == true);
     assert!(admin.get("twins/g1@store").expect(200).json()["properties"]["desired"]["fan"].is_null());
     store.gateway.shutdown().await;
     store.world.node.shutdown().await;

@@ -6,49 +6,38 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, MethodAnswer, Options};
+use twin_gateway::{Gateway, MethodAnswer, Options};
 use twin_testkit::blocking::wait_for;
 
 use crate::http::Client;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
-pub struct Store {
-    pub world: World,
+pub struct LiveSite {
+    pub world: TempNode,
     pub client: Client,
     pub gateway: Gateway,
     _state: tempfile::TempDir,
 }
 
-impl Store {
+impl LiveSite {
     pub async fn open() -> Self {
-        Self::open_in(World::start().await)
+        Self::open_in(TempNode::start().await)
     }
 
-    pub fn open_in(world: World) -> Self {
+    pub fn open_in(world: TempNode) -> Self {
         let client = world.client();
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
-        let made = client.post("sites/store/gateways", json!({"name": "g1"})).expect(201);
-        let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
+        let credentials = client.add_gateway("store", "g1");
         let state = tempfile::tempdir().unwrap();
         let node = world.node.quic_addr().to_string();
         let gateway = Gateway::open(Options::new(node, credentials, state.path())).unwrap();
         Self { world, client, gateway, _state: state }
     }
-
-    /// Polls `path` until the response body satisfies `holds`, and returns the body.
-    #[track_caller]
-    pub fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let read = || {
-            let response = self.client.get(path);
-            (response.status, response.json())
-        };
-        wait_for(path, read, |(status, body)| *status == 200 && holds(body)).1
-    }
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let label = TwinId::new("label#1").unwrap();
     let mut events = store.client.observe("events?site=store&prefix=label");
     let receipt = store.gateway.report(&label, &json!({"battery": 90, "price": 1})).await.unwrap();
@@ -71,22 +60,22 @@ async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
     let change = tokio::time::timeout(Duration::from_secs(60), store.gateway.desired().recv()).await.unwrap().unwrap();
     assert_eq!(change.twin, label);
     store.gateway.report(&label, &json!({"price": 2})).await.unwrap().acked().await.unwrap();
-    let twin = store.until("twins/label%231", |twin| twin["convergence"]["/price"]["state"] == "applied");
+    let twin = store.client.wait_for("twins/label%231", |twin| twin["convergence"]["/price"]["state"] == "applied");
     assert_eq!(twin["properties"]["reported"]["price"], 2);
 
-    let site = store.until("sites/store", |site| site["gateways"][0]["connected"] == true);
+    let site = store.client.wait_for("sites/store", |site| site["gateways"][0]["connected"] == true);
     assert!(site["gateways"][0]["lastSeen"].is_string());
     let metrics = store.client.metrics();
     assert!(metrics.contains("\ntwinmesh_gateway_sessions 1\n"), "{metrics}");
     store.gateway.shutdown().await;
-    store.until("twins/label%231", |twin| twin["connectionState"] == "Disconnected");
+    store.client.wait_for("twins/label%231", |twin| twin["connectionState"] == "Disconnected");
     store.world.node.shutdown().await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
     const LABELS: u64 = 300;
-    let mut store = Store::open().await;
+    let mut store = LiveSite::open().await;
     for number in 0..LABELS {
         store.gateway.attach(&TwinId::new(&format!("label-{number}")).unwrap()).unwrap();
     }
@@ -117,7 +106,7 @@ async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn method_call_returns_its_result_or_not_found_timed_out_or_not_connected() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let label = TwinId::new("label").unwrap();
     store.gateway.on_method("blink", |call| async move { MethodAnswer { status: 207, payload: call.payload } });
     store.gateway.on_method("sleep", |_| std::future::pending::<MethodAnswer>());
@@ -135,14 +124,14 @@ async fn method_call_returns_its_result_or_not_found_timed_out_or_not_connected(
 
     // Revoking the gateway ends its session immediately.
     store.client.delete("sites/store/gateways/g1").expect(204);
-    store.until("twins/label", |twin| twin["connectionState"] == "Disconnected");
+    store.client.wait_for("twins/label", |twin| twin["connectionState"] == "Disconnected");
     assert_eq!(call("blink", json!({})).problem(409), "not-connected");
     store.world.node.shutdown().await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn method_call_with_an_idempotency_key_runs_once_and_retries_get_its_result() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let label = TwinId::new("label").unwrap();
     let calls = Arc::new(AtomicU64::default());
     let counted = calls.clone();
@@ -206,7 +195,7 @@ async fn method_call_with_an_idempotency_key_runs_once_and_retries_get_its_resul
 /// A retry gets the call's result, even though the first request's connection was closed.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn method_call_with_an_idempotency_key_survives_the_callers_disconnect() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let label = TwinId::new("label").unwrap();
     let (asked, mut was_asked) = tokio::sync::mpsc::unbounded_channel();
     let go = Arc::new(tokio::sync::Notify::new());

@@ -6,30 +6,16 @@ use std::time::Duration;
 
 use rcgen::KeyPair;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use twin_core::ids::TwinId;
 use twin_gateway::{ClientCertificate, Credentials, Gateway, Options};
+use twin_node_harness::client_of;
 
-use crate::http::Client;
 use crate::pki::{IssuedCertificate, Pki};
 use crate::polling::{connected, refused, until};
-use crate::world::{World, client_of, start_in};
+use crate::site::Site;
+use crate::temp_node::start_in;
 
-struct Store {
-    world: World,
-    client: Client,
-    pki: Pki,
-    folder: TempDir,
-}
-
-impl Store {
-    async fn open(site: Value) -> Self {
-        let world = World::start().await;
-        let client = world.client();
-        client.put("sites/store", site).expect(201);
-        Self { world, client, pki: Pki::new(), folder: tempfile::tempdir().unwrap() }
-    }
-
+impl Site {
     /// Registers a gateway with a certificate, and returns the text of its credentials file.
     fn register(&self, name: &str, made: &IssuedCertificate) -> String {
         let body = json!({"name": name, "certificate": made.certificate});
@@ -42,11 +28,6 @@ impl Store {
         let body = json!({"overlapSeconds": overlap_s, "certificate": made.certificate});
         let answer = self.client.post(&format!("sites/store/gateways/{name}/keys"), body).expect(201);
         String::from_utf8(answer.body).unwrap()
-    }
-
-    fn gateway(&self, credentials: &Credentials, state: &str) -> Gateway {
-        let node = self.world.node.quic_addr().to_string();
-        Gateway::open(Options::new(node, credentials.clone(), self.folder.path().join(state))).unwrap()
     }
 
     fn shown(&self, name: &str) -> Value {
@@ -62,7 +43,7 @@ fn credentials(file: &str, made: &IssuedCertificate) -> Credentials {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_with_its_own_certificate_reports_without_any_secret() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
+    let store = Site::open(json!({"enrolment": "open"})).await;
     let made = store.pki.make("g1");
     let file = store.register("g1", &made);
     let parsed: Value = serde_json::from_str(&file).unwrap();
@@ -94,7 +75,7 @@ async fn gateway_with_its_own_certificate_reports_without_any_secret() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn wrong_certificates_are_refused_counted_and_logged_with_their_fingerprints() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
+    let store = Site::open(json!({"enrolment": "open"})).await;
     let (mine, others, stranger) = (store.pki.make("g1"), store.pki.make("g2"), store.pki.make("g3"));
     let file = store.register("g1", &mine);
     store.register("g2", &others);
@@ -118,7 +99,7 @@ async fn wrong_certificates_are_refused_counted_and_logged_with_their_fingerprin
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn overlong_certificate_chain_is_refused_by_the_sdk_and_at_registration() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
     let mine = store.pki.make("g1");
     let file = store.register("g1", &mine);
     // A chain that includes the issuer works too.
@@ -138,7 +119,7 @@ async fn overlong_certificate_chain_is_refused_by_the_sdk_and_at_registration() 
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn invalid_certificate_is_refused_and_registers_no_gateway() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
     let made = store.pki.make("g1");
     let with_key = format!("{}{}", made.certificate, made.key);
     for (certificate, words) in [
@@ -159,7 +140,7 @@ async fn invalid_certificate_is_refused_and_registers_no_gateway() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn certificates_and_secrets_rotate_with_overlap_and_renewals_need_no_registration() {
-    let store = Store::open(json!({"enrolment": "open"})).await;
+    let store = Site::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
     let key = KeyPair::generate().unwrap();
     let first = store.pki.make_for(&key, "g1", Duration::from_secs(3600));
@@ -209,7 +190,7 @@ async fn certificates_and_secrets_rotate_with_overlap_and_renewals_need_no_regis
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn certificate_expires_by_the_nodes_clock_and_its_session_closes() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
     let key = KeyPair::generate().unwrap();
     let file = store.register("g1", &store.pki.make_for(&key, "g1", Duration::from_secs(3600)));
     let ended = store.pki.make_for(&key, "g1", Duration::ZERO);
@@ -232,7 +213,7 @@ async fn certificate_expires_by_the_nodes_clock_and_its_session_closes() {
 /// otherwise show only on site.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn registration_refuses_expired_certificates_and_accepts_not_yet_valid_ones() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
     let ended = store.pki.make_for(&KeyPair::generate().unwrap(), "g1", Duration::ZERO);
     let refused = |path: &str, body: Value| {
         let answer = store.client.post(path, body);
@@ -259,7 +240,7 @@ async fn registration_refuses_expired_certificates_and_accepts_not_yet_valid_one
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn replaced_certificate_file_is_used_for_the_next_connection() {
-    let store = Store::open(json!({})).await;
+    let store = Site::open(json!({})).await;
     let first = store.pki.make("g1");
     let file = store.register("g1", &first);
     let at = |name: &str| -> PathBuf { store.folder.path().join(name) };
@@ -283,7 +264,7 @@ async fn replaced_certificate_file_is_used_for_the_next_connection() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn certificate_sessions_follow_the_conflict_policy_and_end_on_gateway_removal() {
-    let store = Store::open(json!({"credentialConflict": "deny-new"})).await;
+    let store = Site::open(json!({"credentialConflict": "deny-new"})).await;
     let made = store.pki.make("g1");
     let file = store.register("g1", &made);
     let credentials = credentials(&file, &made);

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options};
+use twin_gateway::{Gateway, Options};
 
 use crate::batch_stream::Batch;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 
 async fn report(gateway: &Gateway, twin: &str) {
     let twin = TwinId::new(twin).unwrap();
@@ -14,15 +14,14 @@ async fn report(gateway: &Gateway, twin: &str) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn cascade_deletes_only_the_twins_that_the_gateway_served_last() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     // Import more twins than the cascading delete scans in one batch. No gateway has ever served them, so they must
     // remain.
     let others: String =
         (0..1_000).map(|n| json!({"id": format!("l-{n}"), "site": "store"}).to_string() + "\n").collect();
     assert!(Batch::open_at(client, "imports").exchange(others).iter().all(|result| result["status"] == 201));
-    let made = client.post("sites/store/gateways", json!({"name": "g2"})).expect(201);
-    let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
+    let credentials = client.add_gateway("store", "g2");
     let state = tempfile::tempdir().unwrap();
     let node = store.world.node.quic_addr().to_string();
     let other = Gateway::open(Options::new(node, credentials, state.path())).unwrap();

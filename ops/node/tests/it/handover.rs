@@ -1,36 +1,25 @@
 //! Tests that a stopping node transfers leadership before it closes its event streams.
 
-use std::net::SocketAddr;
-use std::path::Path;
-
 use serde_json::{Value, json};
-use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions};
+use twin_node::JoinOptions;
+use twin_node_harness::{client_of, shut_down};
 
-use crate::cells::answered;
+use crate::cells::{answered, start};
 use crate::http::Client;
 use crate::polling::{WAIT_TIMEOUT, until};
-use crate::world::client_of;
-
-async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
-    let addr = SocketAddr::from(([127, 0, 0, 1], 0));
-    let mut options = NodeOptions::local(folder.join(name));
-    options.cluster.node_name = Some(name.to_owned());
-    options.peer = Some(PeerOptions { addr, advertise: None, join });
-    Node::start(options).await.unwrap()
-}
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn shutdown_transfers_leadership_before_closing_streams() {
     twin_testkit::acquire_cluster_slot();
     let folder = tempfile::tempdir().unwrap();
-    let mut nodes = vec![start(folder.path(), "n1", None).await];
+    let mut nodes = vec![start(folder.path(), "n1", None, |_| {}).await];
     nodes[0].ready().await;
     let client = client_of(&nodes[0]);
     for name in ["n2", "n3"] {
         let at = until(|| answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].clone(), Value::is_string);
         let at = at.as_str().unwrap().to_owned();
         let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
-        nodes.push(start(folder.path(), name, Some(JoinOptions { at, token })).await);
+        nodes.push(start(folder.path(), name, Some(JoinOptions { at, token }), |_| {}).await);
     }
     let observed = || {
         let whole = until(|| client.get("nodes").json(), |nodes| nodes["lossesSurvived"] == 1);
@@ -52,9 +41,7 @@ async fn shutdown_transfers_leadership_before_closing_streams() {
     // Once the other two nodes stop, the remaining node has no quorum. A restart would not fix that, so its watchdog
     // check must pass.
     let last = nodes.pop().unwrap();
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
     tokio::time::timeout(WAIT_TIMEOUT, last.progress()).await.expect("its supervisor would end it");
     last.shutdown().await;
 }

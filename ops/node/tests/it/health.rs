@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::GatewayHealth;
 
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     for sample in ["twinmesh_gateways_on_battery", "twinmesh_gateways_rssi_at_most{dbm=\"-80\"}"] {
         assert_eq!(store.client.metric::<u64>(sample), 0, "shown before any says so");
     }
@@ -24,7 +24,7 @@ async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
         let status = &site["gateways"][0]["status"];
         status["onBattery"] == true && status["oldestMessageMs"].as_u64().is_some_and(|ms| ms >= 1000)
     };
-    let status = store.until("sites/store", is_told)["gateways"][0]["status"].take();
+    let status = store.client.wait_for("sites/store", is_told)["gateways"][0]["status"].take();
     assert_eq!((&status["rssiDbm"], &status["batteryPercent"]), (&json!(-85), &json!(42)), "{status}");
     assert_eq!(status["backlogMessages"], 1);
     for known in ["roundTripMs", "packetsSent", "packetsLost", "cpus", "loadAverage"] {
@@ -47,7 +47,7 @@ async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
     }
     // An offline gateway is excluded from the metrics, but `GET /sites/store` still shows the gateway's last status.
     store.gateway.shutdown().await;
-    let site = store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
+    let site = store.client.wait_for("sites/store", |site| site["gateways"][0]["connected"] == false);
     assert_eq!(site["gateways"][0]["status"]["batteryPercent"], 42);
     assert_eq!(store.client.metric::<u64>("twinmesh_gateways_on_battery"), 0);
     store.world.node.shutdown().await;

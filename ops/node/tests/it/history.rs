@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 use twin_node::restore::{RestoreOptions, restore};
+use twin_node_harness::client_of;
 
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::{World, client_of, start_in};
+use crate::temp_node::{TempNode, start_in};
 
 fn history(client: &Client, twin: &str) -> Vec<Value> {
     client.get(&format!("twins/{twin}/history")).expect(200).json()["history"].as_array().unwrap().clone()
@@ -23,13 +24,13 @@ fn backup(client: &Client) -> Vec<u8> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn history_records_the_author_and_previous_values_for_each_source_of_writes() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "erp", "scope": "steer"})).expect(201).json();
-    let erp = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let erp = admin.with_token(token["token"].as_str().unwrap());
     let code = erp.send("POST", "console:invite", &[], None).expect(201).json()["code"].clone();
     let token = erp.json("POST", "/console/token", &[], json!({"code": code})).expect(201).json();
-    let console = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let console = admin.with_token(token["token"].as_str().unwrap());
     let price = |price: u64| json!({"id": "label", "desired": {"price": price}});
 
     admin.put("twins/label", json!({"tags": {"kind": "label"}, "desired": {"price": 1, "unit": "kg"}})).expect(201);
@@ -71,7 +72,7 @@ async fn history_records_the_author_and_previous_values_for_each_source_of_write
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn history_is_exported_on_request_restored_and_deleted_with_its_twin() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/label", json!({"desired": {"text": "the first text"}})).expect(201);
     client.patch("twins/label", json!({"desired": {"text": "the second"}})).expect(200);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::batch_stream::Batch;
 use crate::http::{Client, Response};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn keyed(client: &Client, method: &str, path: &str, key: &str, body: Value) -> Response {
     client.json(method, path, &[("Idempotency-Key", key)], body)
@@ -16,7 +16,7 @@ fn is_replayed(response: &Response) -> bool {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn retried_write_replays_its_outcome_and_has_no_second_effect() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let body = json!({"desired": {"n": 1}, "tags": {"a": 1}});
     let first = keyed(&client, "PUT", "twins/t", "\"k-1\"", body.clone()).expect(201);
@@ -56,7 +56,7 @@ async fn retried_write_replays_its_outcome_and_has_no_second_effect() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn reused_malformed_unsupported_and_excess_idempotency_keys_are_refused() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     keyed(&client, "PATCH", "twins/t", "k", json!({"desired": {"n": 1}})).expect(200);
@@ -114,7 +114,7 @@ async fn reused_malformed_unsupported_and_excess_idempotency_keys_are_refused() 
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn idempotency_key_is_deleted_with_its_twin_and_openapi_says_so() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let put = || keyed(&client, "PUT", "twins/t", "k", json!({"desired": {"n": 1}}));
     assert!(!is_replayed(&put().expect(201)) && is_replayed(&put().expect(201)));
@@ -129,7 +129,7 @@ async fn idempotency_key_is_deleted_with_its_twin_and_openapi_says_so() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_batch_item_has_its_own_idempotency_key() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for id in ["t", "u"] {
         client.put(&format!("twins/{id}"), json!({})).expect(201);
@@ -164,7 +164,7 @@ async fn each_batch_item_has_its_own_idempotency_key() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn retried_site_update_takes_effect_once_despite_intervening_writes() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let open = || keyed(&client, "PUT", "sites/s", "k", json!({"enrolment": "open"}));
     let first = open().expect(201);
@@ -192,7 +192,7 @@ async fn retried_site_update_takes_effect_once_despite_intervening_writes() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn retried_credential_request_with_an_idempotency_key_gets_409_with_advice() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);
     let add = |client: &Client| keyed(client, "POST", "sites/s/gateways", "k", json!({"name": "g"}));

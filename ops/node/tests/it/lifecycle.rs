@@ -1,9 +1,10 @@
 //! Tests a node's startup and shutdown.
 
 use twin_node::{Node, NodeError, NodeOptions};
+use twin_node_harness::client_of;
 
 use crate::http::Request;
-use crate::world::{World, client_of, start_in};
+use crate::temp_node::{TempNode, start_in};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn second_node_cannot_use_the_same_directory_or_address() {
@@ -29,7 +30,7 @@ async fn second_node_cannot_use_the_same_directory_or_address() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_stop_closes_idle_connections_and_the_ports() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let idle = Request::new("GET /healthz").keep_alive().open(client.connect()).unwrap();
     assert_eq!(idle.status, 200);
@@ -44,7 +45,7 @@ async fn a_stop_closes_idle_connections_and_the_ports() {
 #[test]
 fn node_with_a_blocked_runtime_is_not_ready() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let world = runtime.block_on(World::start());
+    let world = runtime.block_on(TempNode::start());
     let client = world.client();
     client.get("/readyz").expect(200);
     let (release, stuck) = std::sync::mpsc::channel::<()>();

@@ -2,37 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_core::clock::{Clock, SystemClock};
-use twin_core::numbers::WallTime;
 use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions, StateKey};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
+use twin_testkit::AheadClock;
 
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::client_of;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
-/// The system clock, with its wall time advanced by `by_ms`.
-#[derive(Default)]
-struct AdvancedWallClock {
-    clocks: SystemClock,
-    by_ms: AtomicI64,
-}
-
-impl Clock for AdvancedWallClock {
-    fn wall(&self) -> WallTime {
-        WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.clocks.monotonic()
-    }
-}
 
 fn among_others(addr: SocketAddr, join: Option<JoinOptions>) -> PeerOptions {
     PeerOptions { addr, advertise: None, join }
@@ -91,14 +71,14 @@ fn invitation(client: &Client) -> JoinOptions {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_has_the_nodes_that_were_refused() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<AdvancedWallClock>::default());
+    let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<AheadClock>::default());
     let local = |name: &str| NodeOptions::local(folder.path().join(name));
     let state_key = Some(StateKey::from_text(&"03".repeat(32)).unwrap());
     let (sealed, of_sealed) = first(NodeOptions { state_key, ..local("sealed") }).await;
     let (plain, of_plain) = first(NodeOptions { clock: clock.clone(), ..local("plain") }).await;
     let (to_sealed, to_plain) = (invitation(&of_sealed), invitation(&of_plain));
     let elsewhere = JoinOptions { at: to_plain.at.clone(), token: to_sealed.token.clone() };
-    clock.by_ms.store(3_601_000, Ordering::Relaxed);
+    clock.advance_wall(Duration::from_secs(3_601));
 
     // A node with another cluster's join token trusts only that cluster's CA, so it disconnects before sending its
     // name.

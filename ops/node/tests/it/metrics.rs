@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 use twin_testkit::generated::{assert_page, markdown};
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const HEAD: &str = "# Metrics
 
@@ -66,7 +66,7 @@ fn documented() -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_are_those_that_are_documented() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": 1}})).expect(201);
     client.get("twins/t/desired/a").expect(200);
@@ -103,7 +103,7 @@ async fn the_metrics_are_those_that_are_documented() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_default_format_is_plain_text_and_the_manual_has_its_help() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let response = client.send_bare("GET", "/metrics", &[], None).expect(200);

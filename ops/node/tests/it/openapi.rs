@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const METHODS: [&str; 5] = ["get", "put", "patch", "delete", "post"];
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_openapi_path_allows_exactly_its_described_methods() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let description = client.get("/openapi.json").expect(200).json();
     assert_eq!(description["openapi"], "3.1.0");

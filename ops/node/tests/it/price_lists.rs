@@ -6,7 +6,7 @@ use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 
 use crate::http::Client;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 /// Creates three sites, each with a label of article 111 and price 1.
 fn populate(client: &Client) {
@@ -40,7 +40,7 @@ fn with_pilot(mut plan: Value) -> Value {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn resume_does_not_start_an_ambiguous_list_but_skips_faulty_lines() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = &world.client();
     populate(client);
     client.post("changes", json!({"id": "list", "list": true, "settle": "PT0S"})).expect(201);
@@ -88,7 +88,7 @@ async fn resume_does_not_start_an_ambiguous_list_but_skips_faulty_lines() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothing() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = &world.client();
     populate(client);
     let waves = "%5B%7B%22percent%22:1%7D,%7B%22percent%22:100%7D%5D";
@@ -124,7 +124,7 @@ async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothi
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned_before_their_wave() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = &world.client();
     populate(client);
     let assign =
@@ -147,7 +147,7 @@ async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn later_wave_skips_properties_written_since_the_start_even_with_the_same_value() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = &world.client();
     populate(client);
     let start_at = rfc3339(WallTime::new(0));

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use crate::http::{Incoming, LAST_CHUNK, write_chunk};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn malformed_requests_are_400() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let json_type = [("Content-Type", "application/json")];
     for body in [&b"{"[..], b"", b"\xff\xfe", b"{\"a\": 1e999}", b"{} {}", b"{'a': 1}"] {
@@ -35,7 +35,7 @@ async fn malformed_requests_are_400() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn broken_document_rules_are_422_and_named() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let deep = (0..12).fold(json!(1), |inner, _| json!({ "a": inner }));
@@ -73,7 +73,7 @@ async fn broken_document_rules_are_422_and_named() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn oversized_requests_are_413_and_name_the_limit() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let strings = |count: usize| {
         json!((0..count).map(|n| (format!("k{n}"), json!("x".repeat(4000)))).collect::<serde_json::Map<_, _>>())
@@ -94,7 +94,7 @@ async fn oversized_requests_are_413_and_name_the_limit() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn other_content_types_are_415() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let send = |method: &str, kind: &str| client.send(method, "twins/t", &[("Content-Type", kind)], Some(b"{}"));
@@ -108,7 +108,7 @@ async fn other_content_types_are_415() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn unknown_routes_are_404_and_wrong_methods_405() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     assert_eq!(client.get("nothing").problem(404), "route-not-found");
     assert_eq!(client.get("/nothing").problem(404), "route-not-found");
@@ -123,7 +123,7 @@ async fn unknown_routes_are_404_and_wrong_methods_405() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn conflicts_with_the_current_state_are_409() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/a", json!({})).expect(201);
     client.put("twins/t", json!({"site": "a"})).expect(201);
@@ -141,7 +141,7 @@ async fn conflicts_with_the_current_state_are_409() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_chunked_body_is_bounded_too() {
     use std::io::Write as _;
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let mut stream = client.request("PUT", "twins/t").chunked("application/json").write(client.connect()).unwrap();
     for _ in 0..20 {

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 
 use crate::batch_stream::register;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn ask(client: &Client, question: &str) -> Value {
     client.post("query", json!({ "query": question })).expect(200).json()
@@ -26,7 +26,7 @@ fn populate(client: &Client) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn queries_give_the_same_results_from_memory_and_from_the_state_file() {
-    let mut world = World::start().await;
+    let mut world = TempNode::start().await;
     populate(&world.client());
     for _ in ["in memory", "in the file"] {
         let client = world.client();
@@ -70,7 +70,7 @@ async fn queries_give_the_same_results_from_memory_and_from_the_state_file() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn pages_have_every_twin_once_in_the_order_of_ids() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     populate(&client);
     register(&world.node, "t", 700).await;
@@ -117,7 +117,7 @@ async fn pages_have_every_twin_once_in_the_order_of_ids() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn queries_can_use_reported_properties_gateway_and_convergence() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let report = async |id: &str, reported: Value| {
         let twin = TwinId::new(id).unwrap();
         store.gateway.report(&twin, &reported).await.unwrap().acked().await.unwrap();
@@ -149,7 +149,7 @@ async fn queries_can_use_reported_properties_gateway_and_convergence() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn invalid_queries_are_refused_and_syntax_errors_give_the_position() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let refused = |body: Value| client.post("query", body);
     let bad = refused(json!({"query": "SELECT * FROM devices WHERE tags.a LIKE 'x'"}));
@@ -181,7 +181,7 @@ async fn invalid_queries_are_refused_and_syntax_errors_give_the_position() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn enumerated_fields_match_case_insensitively() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/a", json!({"desired": {"price": 1}})).expect(201);
     let count = |condition: &str| {

@@ -1,56 +1,33 @@
 //! Tests renewing a running gateway's credentials by replacing their files. The SDK's own tests, which can pause time,
 //! check that replaced files also end the backoff after a refusal.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use rcgen::KeyPair;
 use serde_json::json;
-use tempfile::TempDir;
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options};
+use twin_gateway::{Credentials, Gateway};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
-use crate::http::Client;
-use crate::pki::{IssuedCertificate, Pki};
+use crate::pki::IssuedCertificate;
 use crate::polling::{WAIT_TIMEOUT, connected, refused, until};
-use crate::world::World;
+use crate::site::Site;
 
-struct Store {
-    world: World,
-    client: Client,
-    pki: Pki,
-    folder: TempDir,
-}
-
-impl Store {
-    async fn open() -> Self {
-        let world = World::start().await;
-        let client = world.client();
-        client.put("sites/store", json!({})).expect(201);
-        Self { world, client, pki: Pki::new(), folder: tempfile::tempdir().unwrap() }
-    }
-
-    fn at(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
+impl Site {
     /// Writes the gateway's certificate and key files.
-    fn put(&self, made: &IssuedCertificate) {
+    fn write_certificate(&self, made: &IssuedCertificate) {
         std::fs::write(self.at("g1.crt"), &made.certificate).unwrap();
         std::fs::write(self.at("g1.key"), &made.key).unwrap();
     }
 
     /// Creates or rotates credentials, and writes the gateway's credentials file.
-    fn post(&self, path: &str, body: serde_json::Value) {
+    fn issue_credentials(&self, path: &str, body: serde_json::Value) {
         let file = self.client.post(path, body).expect(201).body;
         std::fs::write(self.at("g1.json"), file).unwrap();
     }
 
-    fn gateway(&self) -> Gateway {
-        let node = self.world.node.quic_addr().to_string();
-        let credentials = Credentials::load(self.at("g1.json")).unwrap();
-        Gateway::open(Options::new(node, credentials, self.at("outbox"))).unwrap()
+    fn gateway_from_files(&self) -> Gateway {
+        self.gateway(&Credentials::load(self.at("g1.json")).unwrap(), "outbox")
     }
 
     async fn close(self, gateway: Gateway) {
@@ -61,50 +38,50 @@ impl Store {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn certificate_renewed_before_expiry_is_used_when_the_session_ends() {
-    let store = Store::open().await;
+    let store = Site::open(json!({})).await;
     let key = KeyPair::generate().unwrap();
     let life = Duration::from_secs(8);
     let first = store.pki.make_for(&key, "g1", life);
-    store.post("sites/store/gateways", json!({"name": "g1", "certificate": first.certificate}));
-    store.put(&first);
-    let gateway = store.gateway();
+    store.issue_credentials("sites/store/gateways", json!({"name": "g1", "certificate": first.certificate}));
+    store.write_certificate(&first);
+    let gateway = store.gateway_from_files();
     let session = connected(&gateway).session;
-    store.put(&store.pki.make_for(&key, "g1", Duration::from_secs(3600)));
+    store.write_certificate(&store.pki.make_for(&key, "g1", Duration::from_secs(3600)));
     until(|| gateway.status(), |status| status.connected && status.session != session);
     store.close(gateway).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn refused_gateway_reconnects_once_its_expired_certificate_is_renewed() {
-    let store = Store::open().await;
+    let store = Site::open(json!({})).await;
     let key = KeyPair::generate().unwrap();
     let hour = Duration::from_secs(3600);
-    store.post(
+    store.issue_credentials(
         "sites/store/gateways",
         json!({"name": "g1", "certificate": store.pki.make_for(&key, "g1", hour).certificate}),
     );
     // Install an expired certificate for the same key. The node registered only the key, not the original certificate.
-    store.put(&store.pki.make_for(&key, "g1", Duration::ZERO));
-    let gateway = store.gateway();
+    store.write_certificate(&store.pki.make_for(&key, "g1", Duration::ZERO));
+    let gateway = store.gateway_from_files();
     refused(&gateway, "certificate-expired");
-    store.put(&store.pki.make_for(&key, "g1", hour));
+    store.write_certificate(&store.pki.make_for(&key, "g1", hour));
     connected(&gateway);
     // Rotate to another key without overlap. The session ends, and the gateway gets the new certificate and key files
     // only afterwards.
     let other = store.pki.make("g1");
     let body = json!({"overlapSeconds": 0, "certificate": other.certificate});
-    store.post("sites/store/gateways/g1/keys", body);
+    store.issue_credentials("sites/store/gateways/g1/keys", body);
     until(|| gateway.status(), |status| !status.connected && status.refusal.is_some());
-    store.put(&other);
+    store.write_certificate(&other);
     connected(&gateway);
     store.close(gateway).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_uses_a_secret_replaced_in_its_file_without_a_restart() {
-    let store = Store::open().await;
-    store.post("sites/store/gateways", json!({"name": "g1"}));
-    let gateway = store.gateway();
+    let store = Site::open(json!({})).await;
+    store.issue_credentials("sites/store/gateways", json!({"name": "g1"}));
+    let gateway = store.gateway_from_files();
     connected(&gateway);
     let body = json!({"overlapSeconds": 0});
     let file = store.client.post("sites/store/gateways/g1/keys", body).expect(201).body;
@@ -113,20 +90,20 @@ async fn gateway_uses_a_secret_replaced_in_its_file_without_a_restart() {
     connected(&gateway);
     // Switch to a certificate. Write the certificate and key files before the credentials file that refers to them.
     let made = store.pki.make("g1");
-    store.put(&made);
+    store.write_certificate(&made);
     let session = gateway.status().session;
     let body = json!({"overlapSeconds": 0, "certificate": made.certificate});
-    store.post("sites/store/gateways/g1/keys", body);
+    store.issue_credentials("sites/store/gateways/g1/keys", body);
     until(|| gateway.status(), |status| status.connected && status.session != session);
     store.close(gateway).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_reconnects_once_its_credentials_file_has_the_nodes_new_ca() {
-    let store = Store::open().await;
+    let store = Site::open(json!({})).await;
     store.client.put("sites/store", json!({"enrolment": "open"})).expect(200);
-    store.post("sites/store/gateways", json!({"name": "g1"}));
-    let gateway = store.gateway();
+    store.issue_credentials("sites/store/gateways", json!({"name": "g1"}));
+    let gateway = store.gateway_from_files();
     let session = connected(&gateway).session;
     let label = TwinId::new("label").unwrap();
     gateway.attach(&label).unwrap();

@@ -6,20 +6,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options, TwinLink};
+use twin_node_harness::shut_down;
 
 use crate::cells::{add_gateway, answered, leader, put, three};
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
-
-fn token_of(admin: &Client, site: &str) -> Client {
-    let tries = std::cell::Cell::new(0);
-    let add = || {
-        let name = format!("{site}-{}", tries.replace(tries.get() + 1));
-        admin.post("tokens", json!({"name": name, "scope": "steer", "site": site}))
-    };
-    Client { addr: admin.addr, token: answered(add, &[201])["token"].as_str().unwrap().to_owned() }
-}
+use crate::site_tokens::token_of;
+use crate::temp_node::TempNode;
 
 fn delete(client: &Client, twin: &str) {
     answered(|| client.delete(&format!("twins/{twin}")), &[204, 404]);
@@ -60,13 +53,13 @@ async fn assert_gateway_cannot_enrol(admin: &Client, node: String, reserved: &st
     assert!(!exists());
 }
 
-async fn two_stores() -> (World, Client, Client, Client) {
-    let world = World::start().await;
+async fn two_stores() -> (TempNode, Client, Client, Client) {
+    let world = TempNode::start().await;
     let admin = world.client();
     for site in ["store", "lyon"] {
         admin.put(&format!("sites/{site}"), json!({"enrolment": "open"})).expect(201);
     }
-    let (store, lyon) = (token_of(&admin, "store"), token_of(&admin, "lyon"));
+    let (store, lyon) = (token_of(&admin, "store", "steer"), token_of(&admin, "lyon", "steer"));
     (world, admin, store, lyon)
 }
 
@@ -146,7 +139,7 @@ async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     };
     place("store", "berlin");
     place("lyon", "first");
-    let (store, lyon) = (token_of(admin, "store"), token_of(admin, "lyon"));
+    let (store, lyon) = (token_of(admin, "store", "steer"), token_of(admin, "lyon", "steer"));
     register_and_delete(admin, "lyon", "lamp", "enabled");
     list(admin, "lyon", "add", "listed");
     assert_taken(&store, "lamp");
@@ -169,9 +162,7 @@ async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     // `berlin` must be gone.
     place("store", "berlin");
     assert_creates(&store, "fridge", "store");
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -223,7 +214,5 @@ async fn a_deleted_devices_id_gets_a_new_key_in_any_cell() {
     for (site, id) in [("store", "a"), ("store", "b"), ("lyon", "c"), ("default", "d"), ("lyon", "e")] {
         assert!(!has_derived_key(site, id), "{id}");
     }
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

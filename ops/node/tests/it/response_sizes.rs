@@ -4,12 +4,13 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 use twin_node::limits::ANSWERS_UNSENT_BYTES_MAX;
+use twin_node_harness::shut_down;
 use twin_query::limits::ANSWER_BYTES_MAX;
 
 use crate::cells::{answered, leader, put, three};
 use crate::http::{Client, Incoming};
 use crate::polling::until;
-use crate::world::{NO_TIMEOUT, World};
+use crate::temp_node::{NO_TIMEOUT, TempNode};
 
 /// Enough [`inflating`] twins to exceed the size limit of one response.
 const TWINS: usize = 20;
@@ -60,7 +61,7 @@ fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn grouped_ordered_and_plain_queries_that_repeat_a_large_field_hit_the_size_limit() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for n in 0..10 {
         let body =
@@ -80,7 +81,7 @@ async fn grouped_ordered_and_plain_queries_that_repeat_a_large_field_hit_the_siz
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn size_limit_counts_whole_twins_by_their_json_length() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for n in 0..TWINS {
         client.put(&format!("twins/t{n:02}"), inflating("default")).expect(201);
@@ -102,9 +103,7 @@ async fn size_limit_applies_to_the_merged_result_of_all_cells() {
         put(client, &format!("twins/t{n:02}"), &inflating(["default", "store"][n % 2]));
     }
     assert_whole_twins_are_bounded(client, TWINS);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 /// Sends a query, and reads only the response's status and headers.
@@ -114,10 +113,9 @@ fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_token_gets_only_a_share_of_the_memory_for_unsent_responses() {
-    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    let world = TempNode::start_with_unread_timeout(NO_TIMEOUT).await;
     let admin = world.client();
-    let token = admin.post("tokens", json!({"name": "store", "scope": "read", "site": "default"})).expect(201).json();
-    let store = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let store = admin.add_token(json!({"name": "store", "scope": "read", "site": "default"}));
     for n in 0..5 {
         admin.put(&format!("twins/t{n}"), json!({"tags": {"note": "x".repeat(8000)}})).expect(201);
     }

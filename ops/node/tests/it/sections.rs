@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sections_are_read_whole_and_by_pointer() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"a": 1}, "desired": {"x": {"y~z": {"p/q": [7, {"k": 8}]}}}})).expect(201);
     assert_eq!(client.get("twins/t/tags").expect(200).json(), json!({"a": 1}));
@@ -26,7 +26,7 @@ async fn sections_are_read_whole_and_by_pointer() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sections_are_replaced_merged_and_removed_in_parts() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": {"b": 1, "c": 2}}})).expect(201);
     let desired = |response: crate::http::Response| {
@@ -52,7 +52,7 @@ async fn sections_are_replaced_merged_and_removed_in_parts() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_delta_leads_from_a_known_version_to_the_current_one() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": 1, "b": 2}})).expect(201);
     client.patch("twins/t", json!({"desired": {"a": 5, "b": null}})).expect(200);

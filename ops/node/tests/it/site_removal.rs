@@ -6,11 +6,12 @@ use std::path::Path;
 use serde_json::{Value, json};
 use twin_backup::{BackupFrame, BackupManifest, BackupReader, BackupWriter};
 use twin_node::restore::{RestoreOptions, restore};
+use twin_node_harness::client_of;
 
 use crate::batch_stream::Batch;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::{World, client_of, start_in};
+use crate::temp_node::{TempNode, start_in};
 
 fn import_of(site: &str, twins: usize) -> String {
     (0..twins).map(|n| json!({"id": format!("l-{n}"), "site": site, "desired": {"n": n}}).to_string() + "\n").collect()
@@ -18,7 +19,7 @@ fn import_of(site: &str, twins: usize) -> String {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_deletion_without_cascade_requires_an_empty_site() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     assert_eq!(client.delete("sites/nowhere").problem(404), "site-not-found");
     assert_eq!(client.delete("sites/default").problem(409), "site-needed");
@@ -51,7 +52,7 @@ async fn site_deletion_without_cascade_requires_an_empty_site() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn cascade_deletes_twins_and_gateways_and_versions_never_go_back() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/s", json!({"enrolment": "open"})).expect(201);
     client.put("twins/other", json!({"desired": {"n": 1}})).expect(201);
@@ -89,7 +90,7 @@ async fn cascade_deletes_twins_and_gateways_and_versions_never_go_back() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn twins_imported_during_a_site_deletion_do_not_survive_it() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for round in 0..3 {
         client.put("sites/s", json!({"enrolment": "open"})).expect(201);
@@ -161,8 +162,8 @@ async fn restored(backup: &[u8], folder: &Path) -> Vec<(String, usize)> {
     counted
 }
 
-async fn with_two_sites(twins: usize) -> (World, Client) {
-    let world = World::start().await;
+async fn with_two_sites(twins: usize) -> (TempNode, Client) {
+    let world = TempNode::start().await;
     let client = world.client();
     for (site, twins) in [("s", twins), ("stays", 50)] {
         client.put(&format!("sites/{site}"), json!({"enrolment": "open"})).expect(201);
@@ -180,7 +181,7 @@ async fn site_deleted_during_a_backup_leaves_nothing_in_the_restored_node() {
     // The fixtures have no keys, so a fresh CA is added.
     let there = include_bytes!("../data/format-3-site-there.twinbackup");
     let gone = include_bytes!("../data/format-3-site-gone.twinbackup");
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let (today, files) = frames(&back_up(&world.client()));
     world.node.shutdown().await;
     let files = files.into_iter().filter(|frame| matches!(frame, BackupFrame::File { .. }));

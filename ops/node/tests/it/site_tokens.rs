@@ -9,12 +9,13 @@ use twin_cluster::limits::TOKENS_MAX;
 use twin_cluster_harness::changes::{id, plan};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options, Severity};
+use twin_node_harness::shut_down;
 
 use crate::cells::{add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_events::press;
 use crate::http::{Client, Response};
 use crate::polling::{WAIT_TIMEOUT, until};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 /// Creates a site token. Each retry uses a new name, since an attempt whose response was lost may have registered the
 /// previous name.
@@ -24,7 +25,7 @@ pub(super) fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
         let name = format!("{site}-{scope}-{}", tries.replace(tries.get() + 1));
         admin.post("tokens", json!({ "name": name, "scope": scope, "site": site }))
     };
-    Client { addr: admin.addr, token: answered(add, &[201])["token"].as_str().unwrap().to_owned() }
+    admin.with_token(answered(add, &[201])["token"].as_str().unwrap())
 }
 
 /// Signs in to the console with a sign-in code issued for the client's token.
@@ -34,12 +35,12 @@ fn console_of(client: &Client) -> Client {
         let (json, body) = ([("Content-Type", "application/json")], json!({ "code": code["code"] }).to_string());
         client.send_bare("POST", "/console/token", &json, Some(body.as_bytes()))
     };
-    Client { addr: client.addr, token: answered(exchange, &[201])["token"].as_str().unwrap().to_owned() }
+    client.with_token(answered(exchange, &[201])["token"].as_str().unwrap())
 }
 
 /// Creates two sites with one twin each. Returns an admin client, and a client with a `steer` token for the first site.
-async fn two_stores() -> (World, Client, Client) {
-    let world = World::start().await;
+async fn two_stores() -> (TempNode, Client, Client) {
+    let world = TempNode::start().await;
     let admin = world.client();
     for (site, twin) in [("kassel", "ours"), ("lyon", "theirs")] {
         admin.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -299,7 +300,7 @@ async fn site_tokens_are_deleted_with_their_site_and_do_not_count_against_the_to
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let (admin, label) = (world.client(), TwinId::new("label").unwrap());
     let (folder, node) = (tempfile::tempdir().unwrap(), world.node.quic_addr().to_string());
     let open =
@@ -390,9 +391,7 @@ async fn site_token_sees_only_its_site_at_any_node_with_several_cells() {
         assert!(begun.elapsed() < WAIT_TIMEOUT, "the stream goes on in a cell where nothing happens to the site");
     }
     answered(|| manager.get("twins/of-kassel"), &[200]);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

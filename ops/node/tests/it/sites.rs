@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use twin_transports::auth::Credentials;
 
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_are_created_changed_and_shown() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let sites = client.get("sites").expect(200).json();
     assert_eq!(sites["sites"][0]["id"], "default");
@@ -43,7 +43,7 @@ async fn sites_are_created_changed_and_shown() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_come_in_pages_or_all_at_once() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     // Create more sites than the node reads in one batch.
     for number in 0..150 {
@@ -73,7 +73,7 @@ async fn sites_come_in_pages_or_all_at_once() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateways_credentials_are_shown_once_and_revoked() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     assert_eq!(client.post("sites/nowhere/gateways", json!({"name": "g1"})).problem(404), "site-not-found");
     let made = client.post("sites/default/gateways", json!({"name": "g1"})).expect(201);
@@ -98,7 +98,7 @@ async fn a_gateways_credentials_are_shown_once_and_revoked() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_keeps_its_title_and_is_found_by_it() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/kassel", json!({})).expect(201);
     client.post("sites/kassel/gateways", json!({"name": "g1", "title": "at the till"})).expect(201);
@@ -128,7 +128,7 @@ async fn a_gateway_keeps_its_title_and_is_found_by_it() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn node_list_shows_a_single_node_and_its_raft_group() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let nodes = world.client().get("nodes").expect(200).json();
     let node = &nodes["nodes"][0];
     assert_eq!(node["http"], world.node.http_url());

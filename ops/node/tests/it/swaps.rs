@@ -2,12 +2,13 @@
 //! `routes::twins::swaps` in `twin-rest`.
 
 use serde_json::{Value, json};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, leader, put, refused, three};
 use crate::http::Client;
 use crate::polling::until;
 use crate::site_tokens::token_of;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn label(site: &str) -> Value {
     json!({"site": site, "tags": {"shelf": 7}, "desired": {"price": 1.99}})
@@ -21,7 +22,7 @@ fn summary(client: &Client, id: &str) -> Value {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_token_replaces_a_device_unless_a_change_is_pending_and_an_admin_moves_it() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     admin.put("sites/store", json!({})).expect(201);
     for (id, site) in [("old", "store"), ("other", "default")] {
@@ -100,9 +101,7 @@ async fn device_moves_between_cells_unless_it_has_its_own_credentials() {
     assert_eq!(refused(|| n1.post("twins/new/move", keeping("next-door")), 409), "own-credentials");
     let listed = answered(|| n1.get("twins"), &[200]);
     assert_eq!(listed["twins"].as_array().unwrap().len(), 2, "{listed}");
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -125,7 +124,5 @@ async fn device_moves_between_further_cells_are_not_interrupted_by_stale_routing
         answered(attempt, &[200]);
     }
     assert!(interrupted <= 1, "{interrupted} moves were interrupted, but an election explains only one");
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

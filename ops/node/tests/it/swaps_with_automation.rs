@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 use twin_node::{NodeOptions, RunnerCommand};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, put, three};
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn desired(client: &Client, twin: &str) -> Value {
     let desired = &answered(|| client.get(&format!("twins/{twin}")), &[200])["properties"]["desired"];
@@ -39,9 +40,7 @@ async fn replacing_or_moving_a_device_does_not_copy_values_set_by_rules() {
     }
     answered(|| client.delete("rules/fan"), &[204, 404]);
     until(|| desired(client, "spare"), |desired| *desired == json!(["off", 2]));
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +59,7 @@ async fn queued_message_from_another_site_is_returned_if_its_receivers_site_is_d
 
 async fn check_that_waiting_messages_return(remove_receiver: impl FnOnce(&Client)) {
     let world =
-        World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
+        TempNode::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
     client.put("sites/hq", json!({})).expect(201);
     for (twin, site) in [("sender", "default"), ("busy", "hq"), ("witness", "hq")] {

@@ -4,15 +4,16 @@
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::shut_down;
 
 use crate::automation::report;
 use crate::cells::{add_gateway, answered, put, three_with};
 use crate::cells_moves::move_to;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
 use crate::site_tokens::token_of;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn fridges() -> Value {
     json!({"id": "{site}-fridge-*", "admit": 2, "title": "Fridges", "tags": {"kind": "fridge"}, "desired": {"limits": {"high": 8, "low": 2}}})
@@ -45,7 +46,7 @@ fn refusal_of(client: &Client, gateway: &Gateway, id: &str) -> String {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_new_twin_gets_the_values_that_it_lacks_and_an_import_only_the_tags() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     admin.put("sites/store", json!({"tags": {"region": "south"}})).expect(201);
     admin.put("templates/b-fridge", fridges()).expect(201);
@@ -60,8 +61,7 @@ async fn a_new_twin_gets_the_values_that_it_lacks_and_an_import_only_the_tags() 
         .expect(201);
 
     // A site token may not set a tag that a filter reads, but a template may.
-    let token = admin.post("tokens", json!({"name": "manager", "scope": "steer", "site": "store"})).expect(201).json();
-    let manager = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let manager = admin.add_token(json!({"name": "manager", "scope": "steer", "site": "store"}));
     let body = json!({"site": "store", "desired": {"limits": {"low": 3}}});
     let created = manager.json("PUT", "twins/store-fridge-1", &[("Idempotency-Key", "k")], body).expect(201).json();
     assert_eq!(created["tags"]["kind"], "fridge");
@@ -133,14 +133,12 @@ async fn template_admits_only_the_sites_own_ids_up_to_its_limit_in_a_further_cel
     put(admin, "sites/store", &json!({"enrolment": "list"}));
     assert!(refusal_of(admin, &gateway, "store-fridge-4").contains("not on the site's list"));
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn device_whose_template_values_fail_a_filter_is_admitted_with_an_alarm() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     store.client.put("templates/fridge", fridges()).expect(201);
     store
         .client
@@ -155,7 +153,7 @@ async fn device_whose_template_values_fail_a_filter_is_admitted_with_an_alarm() 
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_replacement_overwrites_the_templates_values_and_a_move_gets_none() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let admin = &store.client;
     admin
         .put("twins/old", json!({"site": "store", "tags": {"aisle": 3}, "desired": {"limits": {"high": 5}}}))
@@ -188,9 +186,7 @@ async fn posted_messages_for_unknown_twins_are_counted_and_do_not_fail_the_reque
     let messages = json!(["in-store", "in-other", "nowhere"].map(|id| json!({"id": id, "t": 4})));
     let tally = answered(|| sender.post("templates/probe/messages", messages.clone()), &[200]);
     assert_eq!(json!([tally["taken"], tally["unknown"]]), json!([1, 2]), "{tally}");
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 /// Creates the template `probe`, which accepts lists of messages, and the twin `probe` in the site `store`.
@@ -211,7 +207,7 @@ fn post_list(client: &Client, list: u64) -> [u64; 2] {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn posted_messages_of_one_twin_share_their_commits() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     add_probe(&admin);
     let [_, version] = post_list(&admin, 0);
@@ -239,14 +235,12 @@ async fn posted_messages_take_effect_once_and_in_order_while_their_site_moves() 
             assert_eq!(post_list(admin, list), [(list + 1) * 256, version + list * 256]);
         }
     });
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_token_cannot_take_an_id_that_a_template_assigns_to_another_site() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     admin.put("templates/fridge", fridges()).expect(201);
     for site in ["s-1", "s-12", "s-123"] {

@@ -4,26 +4,21 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use twin_node::{Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_testkit::blocking::until;
 
 use crate::http::Client;
-use crate::world::{World, client_of};
-
-/// Returns a client of the same node with another token.
-fn with_token(client: &Client, token: &str) -> Client {
-    Client { addr: client.addr, token: token.to_owned() }
-}
+use crate::temp_node::TempNode;
 
 fn made(client: &Client, name: &str, scope: &str) -> Client {
     let made = client.post("tokens", json!({"name": name, "scope": scope})).expect(201);
     assert_eq!(made.header("cache-control"), Some("no-store"));
-    with_token(client, made.json()["token"].as_str().unwrap())
+    client.with_token(made.json()["token"].as_str().unwrap())
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn tokens_are_created_listed_and_revoked_without_a_restart() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let ci = made(&admin, "ci", "steer");
     assert!(ci.token.starts_with("twm.ci."), "{}", ci.token);
@@ -62,7 +57,7 @@ async fn tokens_are_created_listed_and_revoked_without_a_restart() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_used() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     admin.put("twins/t", json!({})).expect(201);
     for _ in 0..8 {
@@ -78,11 +73,11 @@ async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_use
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn malformed_unknown_and_wrong_tokens_get_the_same_response_and_are_counted() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let ci = made(&admin, "ci", "read");
     let answer = |token: &str| {
-        let refused = with_token(&admin, token).get("twins/t");
+        let refused = admin.with_token(token).get("twins/t");
         refused.problem(401);
         String::from_utf8(refused.body).unwrap()
     };
@@ -101,18 +96,18 @@ async fn malformed_unknown_and_wrong_tokens_get_the_same_response_and_are_counte
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn token_expires_and_only_its_holder_gets_token_expired() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let made =
         admin.post("tokens", json!({"name": "brief", "scope": "read", "expiresInSeconds": 1})).expect(201).json();
-    let brief = with_token(&admin, made["token"].as_str().unwrap());
+    let brief = admin.with_token(made["token"].as_str().unwrap());
     assert!(made["expiresAt"].is_string());
     let lasting = admin.post("tokens", json!({"name": "lasting", "scope": "read", "expiresInSeconds": 86_400}));
     assert_eq!(lasting.expect(201).json()["expired"], false);
     until("the token expires", || brief.get("sites").status != 200);
     assert_eq!(brief.get("sites").problem(401), "token-expired");
     // Only a client with the right secret learns that the token has expired.
-    assert_eq!(with_token(&admin, "twm.brief.x").get("sites").problem(401), "unauthorized");
+    assert_eq!(admin.with_token("twm.brief.x").get("sites").problem(401), "unauthorized");
     let tokens = &admin.get("tokens").expect(200).json()["tokens"];
     assert_eq!([&tokens[1]["name"], &tokens[1]["expired"]], [&json!("brief"), &json!(true)]);
     assert_eq!([&tokens[2]["name"], &tokens[2]["expired"]], [&json!("lasting"), &json!(false)]);
@@ -121,7 +116,7 @@ async fn token_expires_and_only_its_holder_gets_token_expired() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn event_stream_ends_when_its_token_is_revoked() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let watcher = made(&admin, "watcher", "read");
     let mut events = watcher.observe("events");
@@ -134,7 +129,7 @@ async fn event_stream_ends_when_its_token_is_revoked() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn last_permanent_operate_token_cannot_be_revoked() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     assert_eq!(admin.delete("tokens/admin").problem(409), "last-token");
     admin.post("tokens", json!({"name": "brief", "scope": "operate", "expiresInSeconds": 1000})).expect(201);
@@ -142,7 +137,7 @@ async fn last_permanent_operate_token_cannot_be_revoked() {
     let policy = json!({"name": "office", "scope": "operate", "azureSite": "default"});
     let policy = admin.post("tokens", policy).expect(201).json();
     assert_eq!(admin.delete("tokens/admin").problem(409), "last-token", "nor does a policy, which makes no tokens");
-    assert_eq!(with_token(&admin, policy["token"].as_str().unwrap()).get("twins").problem(401), "unauthorized");
+    assert_eq!(admin.with_token(policy["token"].as_str().unwrap()).get("twins").problem(401), "unauthorized");
     let nowhere = json!({"name": "x", "scope": "read", "azureSite": "none"});
     assert_eq!(admin.post("tokens", nowhere).problem(404), "site-not-found");
     let other = made(&admin, "other", "operate");
@@ -339,7 +334,7 @@ fn expected(operation: &str) -> &'static str {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let clients: BTreeMap<&str, Client> =
         ["report", "read", "steer", "operate"].into_iter().map(|scope| (scope, made(&admin, scope, scope))).collect();

@@ -1,13 +1,14 @@
 //! `POST /twins:transact`.
 
 use serde_json::{Map, Value, json};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, leader, put, three};
 use crate::cells_moves::move_to;
 use crate::http::{Client, Response};
 use crate::polling::until;
 use crate::site_tokens::token_of;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn transact(client: &Client, twins: Value) -> Response {
     client.post("twins:transact", json!({ "twins": twins }))
@@ -28,8 +29,8 @@ fn add_labels(client: &Client) {
     }
 }
 
-async fn labels() -> (World, Client) {
-    let world = World::start().await;
+async fn labels() -> (TempNode, Client) {
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/store", json!({})).expect(201);
     add_labels(&client);
@@ -154,7 +155,5 @@ async fn transactions_follow_their_site_between_cells() {
     put(n1, "twins/0", &json!({}));
     answered(|| transact(n1, json!({"0": {}, "a": price(0)})), &[404]);
     assert_eq!(prices(n1), [7, 8]);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -1,12 +1,13 @@
 //! Registering, reading, changing, listing and deleting twins.
 
 use serde_json::json;
+use twin_node_harness::client_of;
 
-use crate::world::{World, client_of, start_in};
+use crate::temp_node::{TempNode, start_in};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_is_registered_read_changed_and_deleted() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.get("twins/label-1").problem(404);
 
@@ -52,7 +53,7 @@ async fn a_twin_is_registered_read_changed_and_deleted() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_that_changes_nothing_raises_no_version() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let made = client.put("twins/t", json!({"desired": {"a": 3}})).expect(201);
     let same = client.patch("twins/t", json!({"desired": {"a": 3.0}})).expect(200);
@@ -63,7 +64,7 @@ async fn a_change_that_changes_nothing_raises_no_version() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn ids_are_percent_decoded_exactly_once() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     for (path, id) in [
         ("twins/%252F", "%2F"),
@@ -90,7 +91,7 @@ async fn ids_are_percent_decoded_exactly_once() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn twins_are_listed_by_site_in_pages() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/store-1", json!({})).expect(201);
     for n in 0..5 {
@@ -137,7 +138,7 @@ async fn a_twin_survives_a_restart_of_its_node() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn recreated_twin_has_no_last_activity_time() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     client.delete("twins/t").expect(204);
@@ -152,7 +153,7 @@ async fn recreated_twin_has_no_last_activity_time() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn twin_read_by_get_can_be_written_back_unless_it_changed_meanwhile() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t;1", json!({"tags": {"floor": 1}, "desired": {"price": 3}})).expect(201);
     let mut shown = client.get("twins/t;1").expect(200).json();
@@ -173,7 +174,7 @@ async fn twin_read_by_get_can_be_written_back_unless_it_changed_meanwhile() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn azure_and_aws_twin_formats_are_accepted_unchanged() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     let azure = json!({
         "id": "valve-07", "eTag": "MTIz", "status": "enabled", "twinETag": "AA=", "tags": {"hall": "north"},

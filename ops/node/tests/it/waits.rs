@@ -9,9 +9,9 @@ use twin_core::numbers::Version;
 use twin_core::path::Path;
 use twin_testkit::blocking::wait_for;
 
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::{Client, Response};
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -26,13 +26,13 @@ fn outcome(response: &Response) -> &str {
 }
 
 /// Receives the gateway's `desired` updates until `version` has arrived.
-async fn take_up_to(store: &Store, version: u64) {
+async fn take_up_to(store: &LiveSite, version: u64) {
     let taken = async { while store.gateway.desired().recv().await.unwrap().version < Version::new(version) {} };
     tokio::time::timeout(DEADLINE, taken).await.unwrap();
 }
 
-async fn with_label() -> (Store, TwinId) {
-    let store = Store::open().await;
+async fn with_label() -> (LiveSite, TwinId) {
+    let store = LiveSite::open().await;
     let label = TwinId::new("label").unwrap();
     store.gateway.report(&label, &json!({"battery": 90})).await.unwrap().acked().await.unwrap();
     (store, label)
@@ -94,7 +94,7 @@ async fn rejection_ends_the_wait_with_its_reason() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn wait_ends_on_timeout_overwrite_twin_deletion_or_shutdown() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/label", json!({})).expect(201);
     let begun = Instant::now();

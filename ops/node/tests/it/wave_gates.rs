@@ -5,15 +5,15 @@ use twin_core::ids::TwinId;
 use twin_gateway::Availability;
 
 use crate::firmware::upload;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Response;
 
 /// A connected pilot device, and one twin in each of two further sites.
-struct Fleet(Store);
+struct Fleet(LiveSite);
 
 impl Fleet {
     async fn open() -> Self {
-        let fleet = Self(Store::open().await);
+        let fleet = Self(LiveSite::open().await);
         // A desired value counts as delivered only once the gateway's application has received it, so keep receiving.
         let changes = fleet.0.gateway.desired();
         tokio::spawn(async move { while changes.recv().await.is_some() {} });
@@ -33,7 +33,7 @@ impl Fleet {
         plan["desired"] = json!({"firmware": firmware});
         plan["waves"] = json!([{"sites": ["store"]}, {"percent": 1}, {"sites": ["near"]}, {"percent": 100}]);
         self.0.client.post("changes", plan).expect(201);
-        self.0.until(&format!("changes/{id}"), |change| change["counts"]["delivered"] == 1);
+        self.0.client.wait_for(&format!("changes/{id}"), |change| change["counts"]["delivered"] == 1);
         self.report(&firmware).await;
         firmware
     }
@@ -48,7 +48,7 @@ impl Fleet {
     }
 
     fn paused(&self, id: &str) -> Value {
-        self.0.until(&format!("changes/{id}"), |change| change["state"] == "paused")
+        self.0.client.wait_for(&format!("changes/{id}"), |change| change["state"] == "paused")
     }
 
     fn desired(&self, twin: &str) -> Value {
@@ -65,7 +65,7 @@ impl Fleet {
 async fn pilot_device_that_reverts_its_firmware_during_the_soak_time_halts_the_rollout() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
-    let soaking = fleet.0.until("changes/fw", |change| change["soaking"] == true);
+    let soaking = fleet.0.client.wait_for("changes/fw", |change| change["soaking"] == true);
     assert_eq!(json!([soaking["state"], soaking["wave"], soaking["soak"]]), json!(["running", 1, "PT1H"]));
     assert_eq!(fleet.steer("fw/approve").problem(409), "no-approval-pending");
 
@@ -82,7 +82,7 @@ async fn pilot_device_that_reverts_its_firmware_during_the_soak_time_halts_the_r
 async fn pilot_going_offline_during_the_soak_halts_the_rollout_and_resume_continues_the_soak() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
-    fleet.0.until("changes/fw", |change| change["soaking"] == true);
+    fleet.0.client.wait_for("changes/fw", |change| change["soaking"] == true);
     fleet.0.gateway.declare(&TwinId::new("pilot").unwrap(), Availability::offline("no response")).unwrap();
     let halted = fleet.paused("fw");
     assert_eq!(json!([halted["counts"]["rejected"], halted["late"][0]["deviceId"]]), json!([1, "pilot"]));
@@ -107,7 +107,7 @@ async fn approval_follows_the_soak_time_and_does_not_override_the_applied_percen
     assert_eq!(fleet.desired("near"), Value::Null);
 
     fleet.steer("fw/resume").expect(200);
-    fleet.0.until("twins/near", |twin| twin["properties"]["desired"]["firmware"] == firmware);
+    fleet.0.client.wait_for("twins/near", |twin| twin["properties"]["desired"]["firmware"] == firmware);
     assert_eq!(fleet.desired("far"), Value::Null);
     fleet.close().await;
 }
@@ -126,7 +126,7 @@ async fn each_wave_with_twins_needs_its_own_approval() {
         assert_eq!(fleet.steer("fw/resume").expect(200).json()["awaitingApproval"], true);
         fleet.steer(&format!("fw/{verb}")).expect(200);
     }
-    fleet.0.until("changes/fw", |change| change["state"] == "completed");
+    fleet.0.client.wait_for("changes/fw", |change| change["state"] == "completed");
     assert_eq!(fleet.desired("far"), 7);
     fleet.close().await;
 }

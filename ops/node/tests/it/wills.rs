@@ -13,10 +13,8 @@ use twin_core::clock::ManualClock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_testkit::until;
-
-use crate::world::client_of;
 
 /// The read timeout of a device's connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,14 +16,14 @@ use crate::tcp_proxy::NodeProxy;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Store {
+struct FirewalledSite {
     node: Twind,
     node_proxy: NodeProxy,
     gateway: Gateway,
     _dirs: [tempfile::TempDir; 2],
 }
 
-impl Store {
+impl FirewalledSite {
     fn open() -> Self {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         Self::of(Twind::start(dirs[0].path()), dirs)
@@ -58,7 +58,7 @@ fn device(name: &str) -> TwinId {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_falls_back_to_tcp_and_returns_to_quic_when_udp_is_unblocked() {
-    let store = Store::open();
+    let store = FirewalledSite::open();
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 1).await;
@@ -83,7 +83,7 @@ async fn alarm_overtakes_backlog_over_tcp() {
     /// Number of bytes that the proxy lets through: enough for the data in flight ahead of the alarm, but only a small
     /// part of the backlog.
     const ALLOWED_BYTES: u64 = 400 * 1024;
-    let store = Store::open();
+    let store = FirewalledSite::open();
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 0).await;
@@ -105,10 +105,10 @@ async fn alarm_overtakes_backlog_over_tcp() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn removed_gateway_loses_its_tcp_session() {
-    let store = Store::open();
+    let store = FirewalledSite::open();
     store.until("there is a session", |store| store.gateway.status().connected).await;
     assert!(store.node.request("DELETE", "sites/s/gateways/g", None).0 < 300);
-    let refusal = |store: &Store| store.gateway.status().refusal.map_or_default(|(code, _)| code);
+    let refusal = |store: &FirewalledSite| store.gateway.status().refusal.map_or_default(|(code, _)| code);
     store.until("the gateway is refused", |store| ["revoked", "bad-credential"].contains(&&*refusal(store))).await;
     store
         .until("the gateway's connection is closed", |store| store.node.metric("twinmesh_tcp_connections_open") == 0)
@@ -123,11 +123,11 @@ async fn idle_unauthenticated_connections_are_limited_and_do_not_block_a_gateway
     let node = Twind::start(dirs[0].path());
     let addr = quic_addr(&node);
     let crowd: Vec<TcpStream> = (0..2 * SHARE).map(|_| TcpStream::connect(addr).unwrap()).collect();
-    let store = Store::of(node, dirs);
+    let store = FirewalledSite::of(node, dirs);
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 1).await;
-    let refused = |store: &Store| store.node.metric("twinmesh_sessions_refused_total{code=\"busy\"}");
+    let refused = |store: &FirewalledSite| store.node.metric("twinmesh_sessions_refused_total{code=\"busy\"}");
     store.until("the excess connections are closed", |store| refused(store) >= SHARE as u64).await;
     drop(crowd);
 }
@@ -137,7 +137,7 @@ async fn rest_and_gateways_can_share_a_port() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let port = free_port();
     let (quic, http) = (format!("127.0.0.1:{port}"), format!("0.0.0.0:{port}"));
-    let store = Store::of(Twind::start_at(dirs[0].path(), &quic, &["--http", &http]), dirs);
+    let store = FirewalledSite::of(Twind::start_at(dirs[0].path(), &quic, &["--http", &http]), dirs);
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 1).await;

@@ -6,18 +6,9 @@ use std::path::Path;
 
 use twin_client::{ApiPath, Method, Request};
 
-use crate::process::{Twind, twind};
+use crate::process::{Twind, start_error, twind};
 
 const CA: [&str; 2] = ["ca.pem", "ca.key"];
-
-fn start_error(dir: &Path, more: &[&str]) -> String {
-    let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
-    let output = twind(&args).arg(dir).args(more).output().unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty());
-    let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message.lines().count(), 1, "{message}");
-    message
-}
 
 fn read(dir: &Path) -> [String; 2] {
     CA.map(|file| std::fs::read_to_string(dir.join(file)).unwrap())

@@ -25,12 +25,12 @@ fn stdout(output: &Output) -> String {
 }
 
 /// A gateway's credentials and state directory, for the site `store`.
-struct Store {
+struct GatewayFiles {
     folder: tempfile::TempDir,
     quic: String,
 }
 
-impl Store {
+impl GatewayFiles {
     fn new(node: &Twind, name: &str) -> Self {
         let (status, credentials) = node.request("POST", "sites/store/gateways", Some(json!({ "name": name })));
         assert_eq!(status, 201, "{credentials}");
@@ -59,7 +59,7 @@ async fn dead_letters_can_be_listed_replayed_and_discarded() {
     let data = tempfile::tempdir().unwrap();
     let node = Twind::start(data.path());
     assert!(node.request("PUT", "sites/store", Some(json!({"enrolment": "open"}))).0 < 300);
-    let (ours, other) = (Store::new(&node, "ours"), Store::new(&node, "other"));
+    let (ours, other) = (GatewayFiles::new(&node, "ours"), GatewayFiles::new(&node, "other"));
     let label = TwinId::new("label-1").unwrap();
     let (gateway, roamed_to) = (ours.open(), other.open());
     assert!(report(&gateway, &label, "ours").await);

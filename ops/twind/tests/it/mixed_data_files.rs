@@ -4,16 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::process::{Twind, twind};
-
-fn start_error(dir: &Path) -> String {
-    let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
-    let output = twind(&args).arg(dir).output().unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty());
-    let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message.lines().count(), 1, "{message}");
-    message
-}
+use crate::process::{Twind, start_error, twind};
 
 fn id_of(dir: &Path) -> String {
     let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(dir.join("node.json")).unwrap()).unwrap();
@@ -32,7 +23,7 @@ fn data_files_from_different_nodes_fail_start() {
     let copy = |file: &str| std::fs::copy(two.path().join(file), one.path().join(file)).unwrap();
     let whole = std::fs::read(one.path().join("state.redb")).unwrap();
     copy("state.redb");
-    let message = start_error(one.path());
+    let message = start_error(one.path(), &[]);
     for text in ["log.redb", "state.redb", &id_one, &id_two, "twind restore --from FILE"] {
         assert!(message.contains(text), "{text} in {message}");
     }
@@ -40,9 +31,9 @@ fn data_files_from_different_nodes_fail_start() {
     // node id.
     let logs = ["log.redb", "log.journal"].map(|file| (file, std::fs::read(one.path().join(file)).unwrap()));
     copy("log.redb");
-    assert!(start_error(one.path()).contains("log.journal"));
+    assert!(start_error(one.path(), &[]).contains("log.journal"));
     copy("log.journal");
-    let message = start_error(one.path());
+    let message = start_error(one.path(), &[]);
     for text in ["state.redb", &id_one, &id_two, "node.json"] {
         assert!(message.contains(text), "{text} in {message}");
     }

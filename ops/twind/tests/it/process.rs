@@ -38,6 +38,16 @@ pub fn twind(args: &[&str]) -> Command {
     command_of(program(), args)
 }
 
+/// Starts a node that must fail, and returns its one-line error message.
+pub fn start_error(dir: &Path, more: &[&str]) -> String {
+    let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
+    let output = twind(&args).arg(dir).args(more).output().unwrap();
+    assert!(!output.status.success() && output.stdout.is_empty());
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    message
+}
+
 /// Builds a command for `program` without the environment variables that would configure it, and with a fixed memory
 /// budget.
 pub fn command_of(program: &Path, args: &[&str]) -> Command {

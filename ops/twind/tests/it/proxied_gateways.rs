@@ -14,7 +14,7 @@ use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked};
 use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PROXIED_GATEWAYS_MAX};
 use twin_transports::link::Link;
 
-use crate::one_uplink::{Store, TIMEOUT, device, free_address, lan, with_neighbour};
+use crate::one_uplink::{TIMEOUT, UplinkSite, device, free_address, lan, with_neighbour};
 use crate::raw_gateway::{RawGateway, credentials, hello, quic_addr};
 use crate::relay::{Relay, Tampering};
 use crate::simulator::Simulator;
@@ -24,8 +24,8 @@ use crate::tcp_proxy::NodeProxy;
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A store where UDP is blocked: g1 holds the uplink over TCP, and g2 has no route of its own to the node.
-async fn by_tcp() -> (Store, NodeProxy) {
-    let mut store = Store::open(0);
+async fn by_tcp() -> (UplinkSite, NodeProxy) {
+    let mut store = UplinkSite::open(0);
     let node_proxy = NodeProxy::to(quic_addr(&store.node));
     let address = free_address("127.0.0.2").to_string();
     store.add(Lan::new(address.clone()), Some(node_proxy.addr));
@@ -78,7 +78,7 @@ async fn proxied_gateways_alarm_overtakes_its_backlog() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let address = free_address("127.0.0.2");
     let relay = Relay::to(address).await;
     let mut advertised = Lan::new(address.to_string());
@@ -107,7 +107,7 @@ async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn report_applies_once_when_proxy_is_killed_before_ack() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let simulator = Simulator::new(&store.node, "s", "g0");
     simulator.recording("pump.csv", &format!("timestamp,speed\n{}", "1,1\n".repeat(10_000)));
     let address = free_address("127.0.0.9");
@@ -174,7 +174,7 @@ async fn send_hello(link: &Link, credentials: &Credentials) -> Frame {
 
 /// A gateway that holds its store's uplink, with its credentials and those of a second gateway of the site.
 struct ProxyFixture {
-    store: Store,
+    store: UplinkSite,
     holder: Gateway,
     address: SocketAddr,
     holder_credentials: Credentials,
@@ -184,7 +184,7 @@ struct ProxyFixture {
 
 impl ProxyFixture {
     async fn open() -> Self {
-        let store = Store::open(0);
+        let store = UplinkSite::open(0);
         let (address, dir) = (free_address("127.0.0.2"), tempfile::tempdir().unwrap());
         let [holder_credentials, other_credentials] = ["g1", "g2"].map(|name| credentials(&store.node, "s", name));
         let mut options = Options::new(quic_addr(&store.node).to_string(), holder_credentials.clone(), dir.path());
@@ -249,7 +249,7 @@ async fn proxied_link_survives_revocation_of_proxy_key() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn proxied_gateway_relays_one_more_hop_and_keeps_links_while_stopping() {
-    let mut store = Store::open(1);
+    let mut store = UplinkSite::open(1);
     store.until("g1 holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     let address = free_address("127.0.0.3");
     store.add(Lan::new(address.to_string()), None);

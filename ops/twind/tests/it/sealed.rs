@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::process::{Twind, twind};
+use crate::process::{Twind, start_error, twind};
 use crate::restored::{back_up, restore};
 
 const VALUE: &str = "a price that appears nowhere else";
@@ -16,15 +16,6 @@ pub fn key_file(folder: &Path, name: &str, digit: &str) -> PathBuf {
     std::fs::write(&file, format!("{}\n", digit.repeat(64))).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
     file
-}
-
-fn start_error(dir: &Path, more: &[&str]) -> String {
-    let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
-    let output = twind(&args).arg(dir).args(more).output().unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty());
-    let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message.lines().count(), 1, "{message}");
-    message
 }
 
 fn shows_a_value(dir: &Path) -> bool {

@@ -14,5 +14,5 @@ pub mod http;
 mod node;
 mod process;
 
-pub use node::{BlockingNode, client_of, start_node};
+pub use node::{BlockingNode, client_of, shut_down, start_node};
 pub use process::Process;

@@ -14,6 +14,13 @@ pub async fn start_node(options: NodeOptions) -> Node {
     node
 }
 
+/// Shuts the nodes down, one after the other.
+pub async fn shut_down(nodes: impl IntoIterator<Item = Node>) {
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
 /// Returns a client that uses the node's admin token. The node must listen on loopback.
 pub fn client_of(node: &Node) -> Client {
     let addr = node.http_url().strip_prefix("http://").unwrap().parse().unwrap();

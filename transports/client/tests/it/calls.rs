@@ -14,11 +14,11 @@ use twin_gateway::{Credentials, Gateway, MethodAnswer, TwinId};
 use twin_testkit::blocking::until;
 
 use crate::proxy::{Fault, Proxy};
-use crate::world::{TIMEOUT, World, price};
+use crate::world::{TIMEOUT, TestNode, price};
 
 #[test]
 fn a_twin_is_made_changed_under_a_condition_looked_back_on_and_deleted() {
-    let (world, id) = (World::start(), "50%#?");
+    let (world, id) = (TestNode::start(), "50%#?");
     let client = world.client();
     assert_eq!(client.twin(id).unwrap(), None);
     let made = client.put_twin(id, None, &Update { tags: Some(json!({"aisle": 7})), ..price(1) }).unwrap().twin;
@@ -41,7 +41,7 @@ fn a_twin_is_made_changed_under_a_condition_looked_back_on_and_deleted() {
 
 #[test]
 fn lists_questions_and_batches_go_through_all_their_parts() {
-    let world = World::start();
+    let world = TestNode::start();
     let (client, ids) = (world.client(), ["a", "b", "c", "d", "e"]);
     world.register(&ids);
     let mut filter = TwinFilter::default();
@@ -61,7 +61,7 @@ fn lists_questions_and_batches_go_through_all_their_parts() {
 
 #[test]
 fn a_change_of_many_twins_is_begun_followed_and_steered() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["a", "b"]);
     let client = world.client();
     let mut plan = ChangePlan::default();
@@ -101,7 +101,7 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
 
 #[test]
 fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_lost() {
-    let world = World::start();
+    let world = TestNode::start();
     let client = world.client();
     let mut settings = SiteSettings::default();
     settings.title = Some("Main Street".to_owned());
@@ -141,10 +141,10 @@ fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_los
 
 #[test]
 fn over_tls_only_the_given_ca_is_trusted() {
-    let (world, other) = (World::listening("0.0.0.0:0"), World::start());
+    let (world, other) = (TestNode::listening("0.0.0.0:0"), TestNode::start());
     let options = world.options(&format!("https://127.0.0.1:{}", world.address().port()));
     assert!(matches!(Client::new(options.clone()), Err(Error::Invalid(_))));
-    let trusting = |world: &World| {
+    let trusting = |world: &TestNode| {
         let mut options = options.clone();
         options.ca = Some(Ca::from_pem(world.node.ca_pem().as_bytes()).unwrap());
         Client::new(options).unwrap()
@@ -156,7 +156,7 @@ fn over_tls_only_the_given_ca_is_trusted() {
 
 #[test]
 fn an_answer_past_its_bound_is_an_error_and_a_token_is_never_shown() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     let mut options = world.options(world.node.http_url());
     options.answer_bytes_max = 50;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use twin_client::{ApiPath, EventFilter, Events, Method, Notice, Request};
 
 use crate::proxy::{Fault, Proxy};
-use crate::world::{TIMEOUT, World, price};
+use crate::world::{TIMEOUT, TestNode, price};
 
 /// Returns the next `count` items of the stream, each a price or a gap. Reads the stream on another thread, so that
 /// missing items fail the test instead of hanging it.
@@ -25,7 +25,7 @@ fn hear(mut events: Events, count: usize) -> (Vec<String>, Events) {
     receiver.recv_timeout(TIMEOUT).unwrap()
 }
 
-fn set_prices(world: &World, prices: impl IntoIterator<Item = u64>) {
+fn set_prices(world: &TestNode, prices: impl IntoIterator<Item = u64>) {
     for amount in prices {
         world.client().patch_twin("t", &price(amount)).unwrap();
     }
@@ -33,7 +33,7 @@ fn set_prices(world: &World, prices: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn a_stream_goes_on_after_its_last_event_over_a_broken_connection_and_in_another_client() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     // A second observer makes the node retain events, however long the stream under test takes to reconnect.
     let _observer = world.client().events(&EventFilter::default(), None).unwrap();
@@ -55,7 +55,7 @@ fn a_stream_goes_on_after_its_last_event_over_a_broken_connection_and_in_another
 
 #[test]
 fn a_stream_says_that_it_has_a_gap_when_its_node_was_restarted() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     let proxy = Proxy::start(world.address(), []);
     let events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
@@ -73,7 +73,7 @@ fn a_stream_says_that_it_has_a_gap_when_its_node_was_restarted() {
 
 #[test]
 fn a_stream_that_is_lost_before_it_knows_its_position_has_a_gap() {
-    let world = World::start();
+    let world = TestNode::start();
     let proxy = Proxy::start(world.address(), [Fault::EmptyStream]);
     let events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
     assert_eq!(hear(events, 1).0, ["gap no-position"]);
@@ -81,7 +81,7 @@ fn a_stream_that_is_lost_before_it_knows_its_position_has_a_gap() {
 
 #[test]
 fn a_refusal_that_will_not_pass_ends_a_stream() {
-    let world = World::start();
+    let world = TestNode::start();
     let proxy = Proxy::start(world.address(), [Fault::EmptyStream, Fault::Refuse(401, "unauthorized", 0)]);
     let mut events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
     assert!(matches!(events.next(), Some(Ok(Notice::Reconnecting { .. }))));
@@ -91,7 +91,7 @@ fn a_refusal_that_will_not_pass_ends_a_stream() {
 
 #[test]
 fn a_filter_chooses_the_events() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t", "other"]);
     let mut filter = EventFilter::default();
     filter.prefix = Some("t".to_owned());

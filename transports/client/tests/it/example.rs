@@ -1,6 +1,6 @@
 //! Runs the `back_office` example against a node.
 
-use crate::world::World;
+use crate::world::TestNode;
 
 #[allow(dead_code, reason = "its `main` is for the command line")]
 #[path = "../../examples/back_office.rs"]
@@ -8,7 +8,7 @@ mod back_office;
 
 #[test]
 fn the_example_sets_prices_hears_of_them_and_finds_the_late_store() {
-    let world = World::start();
+    let world = TestNode::start();
     let arguments = [world.node.http_url().to_owned(), world.file("admin.token").display().to_string()];
     let mut out = Vec::new();
     back_office::run(&arguments, &mut out).unwrap();

@@ -6,11 +6,11 @@ use serde_json::json;
 use twin_client::{ApiPath, Key, Method, Request, Update};
 
 use crate::proxy::{Fault, Proxy};
-use crate::world::{World, price};
+use crate::world::{TestNode, price};
 
 #[test]
 fn a_change_whose_answers_are_lost_takes_effect_once() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     let proxy = Proxy::start(world.address(), [Fault::LoseAnswer, Fault::Refuse(504, "outcome-unknown", 0)]);
     let client = world.client_at(&proxy.url);
@@ -27,7 +27,7 @@ fn a_change_whose_answers_are_lost_takes_effect_once() {
 
 #[test]
 fn a_change_without_a_key_is_not_sent_again_after_a_lost_answer_and_its_error_says_so() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     for fault in [Fault::LoseAnswer, Fault::Refuse(503, "unavailable", 0)] {
         let (first, second) = (Proxy::start(world.address(), [fault]), Proxy::start(world.address(), []));
@@ -43,7 +43,7 @@ fn a_change_without_a_key_is_not_sent_again_after_a_lost_answer_and_its_error_sa
 
 #[test]
 fn a_refusal_that_changed_nothing_is_waited_out_for_as_long_as_it_asks() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     let proxy = Proxy::start(world.address(), [Fault::Refuse(429, "busy", 1), Fault::Refuse(503, "no-active-node", 0)]);
     world.client_at(&proxy.url).patch_twin("t", &Update { key: Key::None, ..price(2) }).unwrap();
@@ -53,7 +53,7 @@ fn a_refusal_that_changed_nothing_is_waited_out_for_as_long_as_it_asks() {
 
 #[test]
 fn a_refusal_is_the_outcome_where_it_asks_for_too_long_or_retries_are_not_wanted() {
-    let world = World::start();
+    let world = TestNode::start();
     let busy = || Fault::Refuse(503, "not-ready", 0);
     let proxy = Proxy::start(world.address(), [Fault::Refuse(429, "busy", 3600), busy(), busy()]);
     let client = world.client_at(&proxy.url);
@@ -66,7 +66,7 @@ fn a_refusal_is_the_outcome_where_it_asks_for_too_long_or_retries_are_not_wanted
 
 #[test]
 fn a_refusal_behind_a_lost_answer_does_not_hide_that_the_change_may_be_made() {
-    let world = World::start();
+    let world = TestNode::start();
     let proxy = Proxy::start(world.address(), [Fault::LoseAnswer, Fault::Refuse(401, "token-expired", 0)]);
     let error = world.client_at(&proxy.url).put_twin("t", None, &price(1)).unwrap_err();
     assert!(error.is("token-expired") && error.may_have_taken_effect(), "{error}");
@@ -74,7 +74,7 @@ fn a_refusal_behind_a_lost_answer_does_not_hide_that_the_change_may_be_made() {
 
 #[test]
 fn the_next_node_is_asked_where_one_is_lost_or_knows_of_no_active_node() {
-    let world = World::start();
+    let world = TestNode::start();
     let lost = Proxy::start(world.address(), [Fault::LoseAnswer]);
     let cut_off = Proxy::start(world.address(), [Fault::Refuse(503, "no-active-node", 3600)]);
     let client = world.client_at(&format!("{},{},{}", lost.url, cut_off.url, world.node.http_url()));
@@ -84,7 +84,7 @@ fn the_next_node_is_asked_where_one_is_lost_or_knows_of_no_active_node() {
 
 #[test]
 fn a_query_or_a_file_that_may_have_stopped_its_node_is_not_retried() {
-    let world = World::start();
+    let world = TestNode::start();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("list.csv");
     std::fs::write(&file, "id,price\n").unwrap();
@@ -111,7 +111,7 @@ fn a_query_or_a_file_that_may_have_stopped_its_node_is_not_retried() {
 
 #[test]
 fn a_twin_is_changed_more_often_than_it_remembers_keys() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t"]);
     let client = world.client();
     for amount in 2..=12 {
@@ -125,7 +125,7 @@ fn a_twin_is_changed_more_often_than_it_remembers_keys() {
 
 #[test]
 fn a_batch_whose_results_break_off_sends_the_rest_again_and_each_item_takes_effect_once() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["a", "b", "c"]);
     let proxy = Proxy::start(world.address(), [Fault::CutBehindFirstResult]);
     let keyless = Update { key: Key::None, ..price(2) };
@@ -142,7 +142,7 @@ fn a_batch_whose_results_break_off_sends_the_rest_again_and_each_item_takes_effe
 
 #[test]
 fn a_deletion_with_an_etag_survives_a_lost_answer_and_a_raw_change_only_where_it_is_marked() {
-    let world = World::start();
+    let world = TestNode::start();
     world.register(&["t", "u"]);
     let etag = world.client().twin("t").unwrap().unwrap().etag;
     let proxy = Proxy::start(world.address(), [Fault::LoseAnswer]);

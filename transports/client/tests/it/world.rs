@@ -13,12 +13,12 @@ use twin_node_harness::BlockingNode;
 /// The timeout for a test step, reached only if something is broken.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub struct World {
+pub struct TestNode {
     pub node: BlockingNode,
     pub dir: TempDir,
 }
 
-impl World {
+impl TestNode {
     pub fn start() -> Self {
         Self::listening("127.0.0.1:0")
     }

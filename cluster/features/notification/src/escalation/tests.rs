@@ -20,7 +20,7 @@ fn policy(text: &str) -> Policy {
 
 /// Simulates one fridge's alarm, with a mail server and a sink that accept everything immediately unless they are down.
 /// A role's address is its name.
-struct World {
+struct AlarmModel {
     policy: Policy,
     row: Option<Escalation>,
     open: Option<Alarm>,
@@ -41,7 +41,7 @@ struct World {
     log: Vec<String>,
 }
 
-impl Routes for World {
+impl Routes for AlarmModel {
     fn resolve(&self, target: &Target) -> Addressees {
         let addresses = match target {
             Target::Role(role) if role.as_str() == "empty" => Vec::new(),
@@ -65,7 +65,7 @@ impl Routes for World {
     }
 }
 
-impl World {
+impl AlarmModel {
     fn new() -> Self {
         Self {
             policy: policy(POLICY),
@@ -176,7 +176,7 @@ impl World {
 
 #[test]
 fn steps_fire_in_time_and_all_recipients_are_notified_of_the_end() {
-    let mut world = World::new();
+    let mut world = AlarmModel::new();
     world.raise().until(200).told(&[
         "0 manager open",
         "15 area open",
@@ -190,14 +190,14 @@ fn steps_fire_in_time_and_all_recipients_are_notified_of_the_end() {
 
 #[test]
 fn an_acknowledgement_stops_the_steps_for_four_hours() {
-    let mut world = World::new();
+    let mut world = AlarmModel::new();
     world.raise().until(10).acknowledge().until(260).told(&["0 manager open", "250 manager open"]);
     world.acknowledge().until(400).clear().until(401).told(&["400 manager cleared"]);
 }
 
 #[test]
 fn an_alarm_that_reopens_soon_continues_and_a_later_one_restarts() {
-    let mut world = World::new();
+    let mut world = AlarmModel::new();
     world.raise().until(10).clear().until(20).raise().until(30).told(&[
         "0 manager open",
         "10 manager cleared",
@@ -209,14 +209,14 @@ fn an_alarm_that_reopens_soon_continues_and_a_later_one_restarts() {
 
 #[test]
 fn a_muted_alarm_is_notified_at_the_end_of_the_mute() {
-    let mut world = World { is_muted: true, ..World::new() };
+    let mut world = AlarmModel { is_muted: true, ..AlarmModel::new() };
     world.raise().until(30).clear().until(31).raise().until(100).told(&[]).is_muted = false;
     world.until(120).told(&["100 manager open", "115 area open"]);
 }
 
 #[test]
 fn waiting_mail_is_cancelled_by_an_acknowledgement_and_only_the_first_step_and_its_fallback_hear_of_a_past_alarm() {
-    let mut world = World { is_mail_down: true, ..World::new() };
+    let mut world = AlarmModel { is_mail_down: true, ..AlarmModel::new() };
     world.raise().until(20).acknowledge().until(21).is_mail_down = false;
     world.until(30).clear().until(60).told(&[]).is_mail_down = true;
     world.raise().until(80).clear().until(200).is_mail_down = false;
@@ -226,7 +226,7 @@ fn waiting_mail_is_cancelled_by_an_acknowledgement_and_only_the_first_step_and_i
 
 #[test]
 fn an_edited_policy_reaches_only_new_recipients_and_an_empty_role_falls_back() {
-    let mut world = World::new();
+    let mut world = AlarmModel::new();
     world.raise().until(20).told(&["0 manager open", "15 area open"]);
     world.policy = policy(&POLICY.replace("area", "empty"));
     world.policy.revision = 1;
@@ -235,7 +235,7 @@ fn an_edited_policy_reaches_only_new_recipients_and_an_empty_role_falls_back() {
 
 #[test]
 fn a_restored_alarm_is_sent_again_unless_it_was_acknowledged() {
-    let mut world = World::new();
+    let mut world = AlarmModel::new();
     world.raise().until(5).told(&["0 manager open"]);
     world.row = world.row.take().map(Escalation::restored);
     world.until(10).told(&["5 manager open"]).acknowledge().until(11);

@@ -3,7 +3,7 @@
 use serde_json::json;
 use twin_gateway::ReportOrigin;
 
-use super::world::{Kind, World};
+use super::world::{Kind, TestIntake};
 
 const BRIDGE: &str = "zigbee2mqtt/bridge/state";
 
@@ -11,7 +11,7 @@ const BRIDGE: &str = "zigbee2mqtt/bridge/state";
 fn a_will_makes_a_device_offline_and_is_reported_as_a_notice() {
     for kind in Kind::all() {
         for is_retained in [false, true] {
-            let mut world = World::with_maps(kind.map.clone());
+            let mut world = TestIntake::with_maps(kind.map.clone());
             world.receive(&[kind.notice(true, false), kind.state(true, false)]);
             assert_eq!(world.state_after(1, "d"), "online", "{}", kind.map);
             world.receive(&[kind.notice(false, is_retained)]);
@@ -35,7 +35,7 @@ fn a_device_that_sleeps_is_offline_only_when_it_is_silent() {
     for kind in Kind::all() {
         let mut maps = kind.with("sleeps", json!(["s-d"]));
         maps["m"]["expect"] = json!("1m");
-        let mut world = World::with_maps(maps);
+        let mut world = TestIntake::with_maps(maps);
         world.receive(&[kind.state(true, false), kind.notice(false, false)]);
         assert_eq!(world.state_after(60, "d"), "online");
         world.receive(&[kind.notice(true, false), kind.state(true, true)]);
@@ -47,7 +47,7 @@ fn a_device_that_sleeps_is_offline_only_when_it_is_silent() {
 
 #[test]
 fn a_silence_of_25_hours_counts_across_restarts_and_is_saved_only_with_the_cache() {
-    let mut world = World::new(json!({"preset": "rtl_433", "only": ["*"]}));
+    let mut world = TestIntake::new(json!({"preset": "rtl_433", "only": ["*"]}));
     world.publish("rtl_433/box/events", r#"{"model": "TH", "id": 1, "temperature_C": 4}"#);
     world.twins.unsaved.clear();
     world.twins.unsaved_reports.clear();
@@ -64,11 +64,11 @@ fn a_silence_of_25_hours_counts_across_restarts_and_is_saved_only_with_the_cache
 
 #[test]
 fn a_dead_bridge_or_broker_is_one_cause_and_its_recovery_restores_each_device() {
-    let mut world = World::new(json!({"preset": "zigbee2mqtt", "expect": "2m"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt", "expect": "2m"}));
     world.publish("zigbee2mqtt/well", r#"{"t": 1}"#);
     world.publish("zigbee2mqtt/dead/availability", "offline");
     world.retained("zigbee2mqtt/unheard", r#"{"t": 1}"#);
-    let states = |world: &mut World, seconds| {
+    let states = |world: &mut TestIntake, seconds| {
         world.wait(seconds);
         ["well", "dead", "unheard"].map(|name| world.state_after(0, name))
     };
@@ -90,7 +90,7 @@ fn a_dead_bridge_or_broker_is_one_cause_and_its_recovery_restores_each_device() 
 
 #[test]
 fn a_radio_sensor_is_behind_the_receiver_that_heard_it_last() {
-    let mut world = World::new(json!({"preset": "rtl_433", "only": ["*"]}));
+    let mut world = TestIntake::new(json!({"preset": "rtl_433", "only": ["*"]}));
     world.publish("rtl_433/a/events", r#"{"model": "TH", "id": 1, "t": 4}"#);
     world.retained("rtl_433/a/availability", "offline");
     assert_eq!(world.state_after(1, "TH-1"), "rtl_433 receiver");
@@ -100,7 +100,7 @@ fn a_radio_sensor_is_behind_the_receiver_that_heard_it_last() {
 
 #[test]
 fn the_wills_of_a_brokers_shutdown_count_only_for_devices_that_do_not_reconnect() {
-    let mut world = World::new(json!({"preset": "tasmota"}));
+    let mut world = TestIntake::new(json!({"preset": "tasmota"}));
     for name in ["back", "dead"] {
         world.publish(&format!("tele/{name}/LWT"), "Online");
         world.publish(&format!("tele/{name}/LWT"), "Offline");
@@ -115,7 +115,7 @@ fn the_wills_of_a_brokers_shutdown_count_only_for_devices_that_do_not_reconnect(
 
 #[test]
 fn a_device_keeps_its_state_when_its_map_is_renamed_and_loses_it_when_it_leaves() {
-    let mut world = World::new(json!({"preset": "tasmota"}));
+    let mut world = TestIntake::new(json!({"preset": "tasmota"}));
     world.publish("tele/d/SENSOR", r#"{"t": "nan"}"#);
     world.publish("tele/d/LWT", "Offline");
     world.edit_maps(json!({"renamed": {"preset": "tasmota"}}));
@@ -126,7 +126,7 @@ fn a_device_keeps_its_state_when_its_map_is_renamed_and_loses_it_when_it_leaves(
 
 #[test]
 fn a_status_topic_of_other_software_makes_no_twin() {
-    let mut world = World::new(json!({"preset": "esphome"}));
+    let mut world = TestIntake::new(json!({"preset": "esphome"}));
     world.retained("homeassistant/status", "online");
     world.publish("printer/status", "out of paper");
     world.retained("d/status", "offline");

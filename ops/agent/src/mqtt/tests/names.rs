@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::world::World;
+use super::world::TestIntake;
 use crate::mqtt::filters::Filters;
 use crate::mqtt::parse_map;
 use crate::twins::LocalTwin;
@@ -15,12 +15,12 @@ fn a_name_may_have_slashes_in_every_preset() {
         ("shelly", "a/b c/status/humidity:0", r#"{"rh": 4}"#, "a/b c/online", "false"),
         ("esphome", "a/b c/sensor/t/state", "4", "a/b c/status", "offline"),
     ] {
-        let mut world = World::new(json!({"preset": preset}));
+        let mut world = TestIntake::new(json!({"preset": preset}));
         world.publish(topic, payload);
         world.publish(will, offline);
         assert_eq!((world.state_after(2, "a%2Fb_c").as_str(), world.twins.by_id.len()), ("offline", 1), "{preset}");
     }
-    let mut world = World::new(json!({"preset": "zigbee2mqtt"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt"}));
     world.publish("zigbee2mqtt/a/b c", r#"{"state": "OFF"}"#);
     world.desire("a%2Fb_c", json!({"state": "ON"}));
     assert_eq!(world.writes(), "zigbee2mqtt/a/b c/set/state ON");
@@ -28,7 +28,7 @@ fn a_name_may_have_slashes_in_every_preset() {
 
 #[test]
 fn a_bridges_own_topics_and_commands_are_no_devices() {
-    let mut world = World::new(json!({"preset": "zigbee2mqtt"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt"}));
     for topic in [
         "bridge",
         "bridge/info",
@@ -52,7 +52,7 @@ fn a_message_under_a_presets_prefix_that_no_map_reads_is_counted() {
         ("esphome", "d/debug", "d/light/lamp/state"),
         ("rtl_433", "rtl_433/box/devices/TH/1/id", "rtl_433/events"),
     ] {
-        let mut world = World::new(json!({"preset": preset, "only": ["*"]}));
+        let mut world = TestIntake::new(json!({"preset": preset, "only": ["*"]}));
         world.publish(usual, "1");
         world.publish(unmatched, "1");
         assert_eq!(world.unreadable, [format!("{unmatched}: no MQTT map matches this topic")]);
@@ -72,7 +72,7 @@ fn a_second_device_with_the_same_twin_id_is_dropped_and_counted() {
         ("TH-1", radio, radio),
         ("a-b-c", "h/a-b/c", "h/a/b-c"),
     ] {
-        let mut world = World::with_maps(maps.clone());
+        let mut world = TestIntake::with_maps(maps.clone());
         let payload = |t: u8| json!({"model": "TH", "id": 1, "channel": t, "t": t}).to_string();
         world.publish(first, &payload(1));
         world.restart();
@@ -98,7 +98,7 @@ fn topics_that_may_be_two_devices_are_counted_unless_the_map_shares_its_twins() 
         for is_shared in [false, true] {
             let mut maps = json!({"m": map("a/{name}/{room}/t", "t"), "other": other});
             maps["m"]["shared"] = is_shared.into();
-            let mut world = World::with_maps(maps);
+            let mut world = TestIntake::with_maps(maps);
             world.publish(topics[0], "1");
             world.publish(topics[1], "2");
             assert_eq!(
@@ -113,7 +113,7 @@ fn topics_that_may_be_two_devices_are_counted_unless_the_map_shares_its_twins() 
 #[test]
 fn a_message_for_the_twin_of_a_modbus_unit_is_reported_and_counted() {
     for is_shared in [false, true] {
-        let mut world = World::new(json!({"preset": "zigbee2mqtt", "shared": is_shared}));
+        let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt", "shared": is_shared}));
         world.publish("zigbee2mqtt/unit", r#"{"contact": true}"#);
         assert_eq!((world.reports.len(), world.unreadable.is_empty()), (1, is_shared));
     }

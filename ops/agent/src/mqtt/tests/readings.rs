@@ -3,22 +3,22 @@
 use serde_json::{Value, json};
 use twin_gateway::ReportOrigin;
 
-use super::world::{Kind, START_S, World};
+use super::world::{Kind, START_S, TestIntake};
 use crate::maps::check_maps;
 
 const UPLINK: &str = "application/7/device/a1/event/up";
 
-fn uplink(world: &mut World, at_s: i64, decoded: &Value) {
+fn uplink(world: &mut TestIntake, at_s: i64, decoded: &Value) {
     world.publish(UPLINK, &json!({"time": START_S + at_s, "object": decoded}).to_string());
 }
 
-fn origins(world: &mut World) -> Vec<ReportOrigin> {
+fn origins(world: &mut TestIntake) -> Vec<ReportOrigin> {
     world.reports.drain(..).map(|patch| patch.origin).collect()
 }
 
 #[test]
 fn lateness_is_decided_for_each_property() {
-    let mut world = World::new(json!({"preset": "chirpstack"}));
+    let mut world = TestIntake::new(json!({"preset": "chirpstack"}));
     uplink(&mut world, -7200, &json!({"temperature": 4, "battery": 99}));
     uplink(&mut world, 0, &json!({"battery": 98}));
     origins(&mut world);
@@ -30,7 +30,7 @@ fn lateness_is_decided_for_each_property() {
 
 #[test]
 fn a_reading_with_an_unreadable_time_is_redated() {
-    let mut world = World::new(json!({"preset": "chirpstack"}));
+    let mut world = TestIntake::new(json!({"preset": "chirpstack"}));
     let without_zone = json!({"time": "2027-01-15T07:00:00", "object": {"temperature": 4}}).to_string();
     world.publish(UPLINK, &without_zone);
     uplink(&mut world, 0, &json!({"temperature": 14}));
@@ -42,7 +42,7 @@ fn a_reading_with_an_unreadable_time_is_redated() {
 fn a_list_of_stored_readings_is_history_and_its_topic_is_shared_without_noise() {
     let stored = json!({"preset": "chirpstack", "each": "/object/history", "time": "/at", "reported": {"temperature": "/t"}, "shared": true});
     let live = json!({"preset": "chirpstack", "reported": {"temperature": "/object/temperature"}, "shared": true});
-    let mut world = World::with_maps(json!({"live": live, "stored": stored}));
+    let mut world = TestIntake::with_maps(json!({"live": live, "stored": stored}));
     uplink(&mut world, 0, &json!({"temperature": 5}));
     uplink(&mut world, 0, &json!({"history": [{"t": 15, "at": START_S - 600}, {"t": 16, "at": START_S - 1200}]}));
     let times: Vec<_> = world.reports.iter().map(|patch| patch.measured_at.unwrap().get() / 1000 - START_S).collect();
@@ -53,7 +53,7 @@ fn a_list_of_stored_readings_is_history_and_its_topic_is_shared_without_noise() 
 
 #[test]
 fn the_things_stack_is_read_and_an_uplink_without_decoded_values_is_counted() {
-    let mut world = World::new(
+    let mut world = TestIntake::new(
         json!({"preset": "things-stack", "twin": "{name}", "only": ["{site}-*"], "valid": {"temperature": "-40..60"}}),
     );
     let message = json!({"received_at": "2027-01-15T08:00:00.123456789Z", "uplink_message": {"decoded_payload": {"temperature": "14.50"}}});
@@ -77,7 +77,7 @@ fn other_placeholders_in_patterns_of_ids_are_refused() {
 #[test]
 fn a_notice_or_a_retained_message_creates_no_twin_and_counts_once_the_device_is_heard() {
     for kind in Kind::all() {
-        let mut world = World::with_maps(kind.map.clone());
+        let mut world = TestIntake::with_maps(kind.map.clone());
         world.is_registered = false;
         world.receive(&[kind.notice(false, false), kind.state(true, true), kind.notice(true, true)]);
         world.receive(&[]);
@@ -99,7 +99,7 @@ fn a_notice_or_a_retained_message_creates_no_twin_and_counts_once_the_device_is_
 
 #[test]
 fn a_rename_withdraws_the_old_twins_availability() {
-    let mut world = World::new(json!({"preset": "zigbee2mqtt", "expect": "1m"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt", "expect": "1m"}));
     world.publish("zigbee2mqtt/0x01", r#"{"contact": true}"#);
     let rename = |status: &str| json!({"data": {"from": "0x01", "to": "door"}, "status": status}).to_string();
     world.publish("zigbee2mqtt/bridge/response/device/rename", &rename("error"));

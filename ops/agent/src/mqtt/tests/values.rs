@@ -3,13 +3,13 @@
 use serde_json::json;
 use twin_gateway::{ReportOrigin, WallTime};
 
-use super::world::{START_S, World, message};
+use super::world::{START_S, TestIntake, message};
 
 const FRIDGE: &str = "zigbee2mqtt/d";
 const BRIDGE: &str = "zigbee2mqtt/bridge/state";
 
-fn zigbee() -> World {
-    World::new(json!({"preset": "zigbee2mqtt"}))
+fn zigbee() -> TestIntake {
+    TestIntake::new(json!({"preset": "zigbee2mqtt"}))
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_retained_message_fills_only_missing_properties_without_a_fault_and_fires_no
 
 #[test]
 fn unchanged_state_is_no_evidence_just_after_a_bridges_start() {
-    let mut world = World::new(json!({"preset": "zigbee2mqtt", "expect": "10s"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt", "expect": "10s"}));
     let state = r#"{"t": 4, "voltage": null}"#;
     world.publish(FRIDGE, state);
     for delay in [0, 30] {
@@ -54,7 +54,7 @@ fn a_payloads_own_time_dates_its_report_in_every_spelling() {
         json!(START_S - 60),
         json!((START_S - 60) * 1000),
     ] {
-        let mut world = World::new(json!({"topic": "d", "twin": "s-d", "reported": {"t": "/t"}, "time": "/at"}));
+        let mut world = TestIntake::new(json!({"topic": "d", "twin": "s-d", "reported": {"t": "/t"}, "time": "/at"}));
         world.publish("d", &json!({"t": 4, "at": time}).to_string());
         assert_eq!(world.reports[0].measured_at, Some(WallTime::new((START_S - 60) * 1000)), "{time}");
     }
@@ -66,7 +66,7 @@ fn a_payloads_own_time_dates_its_report_in_every_spelling() {
 #[test]
 fn a_repeated_or_earlier_time_is_no_evidence_and_an_implausible_one_blocks_nothing() {
     let mut world = zigbee();
-    let publish = |world: &mut World, t: u8, offset_s: i64| {
+    let publish = |world: &mut TestIntake, t: u8, offset_s: i64| {
         world.publish(FRIDGE, &json!({"t": t, "last_seen": START_S + offset_s}).to_string());
         (world.state_after(2, "d"), world.reported("d")["t"].as_u64().unwrap(), world.reports.len())
     };
@@ -88,7 +88,7 @@ fn a_number_that_turns_into_anything_else_is_unknown_until_a_number_comes() {
     let bare = ["nan", "unavailable", "None", "null"].map(|text| ("esphome", "d/sensor/t/state", "?", text, "/t"));
     let named = [("shelly", "d/status/temperature:0", r#"{"tC": ?, "errors": []}"#, "null", "/temperature")];
     for (preset, topic, payload, text, pointer) in nested.into_iter().chain(bare).chain(named) {
-        let mut world = World::new(json!({"preset": preset}));
+        let mut world = TestIntake::new(json!({"preset": preset}));
         world.publish(topic, &payload.replace('?', "4.5"));
         for _ in 0..2 {
             world.publish(topic, &payload.replace('?', text));
@@ -114,7 +114,7 @@ fn a_null_for_an_object_makes_only_its_numeric_members_unknown() {
 #[test]
 fn a_map_adds_invalid_values_and_ranges_or_turns_the_defaults_off() {
     let invalid = json!({"*/T": [-127, 85], "mode": ["error"], "startup": "none"});
-    let mut world = World::new(json!({"preset": "zigbee2mqtt", "invalid": invalid, "valid": {"rh": "0..100"}}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt", "invalid": invalid, "valid": {"rh": "0..100"}}));
     world.publish(FRIDGE, r#"{"DS": {"T": 4}, "mode": "idle", "startup": 250, "rh": 100}"#);
     world.publish(FRIDGE, r#"{"DS": {"T": 85.0}, "mode": "error", "startup": "previous", "rh": 100.5}"#);
     assert_eq!(world.reported("d"), json!({"DS": {}, "startup": "previous"}));
@@ -126,7 +126,7 @@ fn a_map_adds_invalid_values_and_ranges_or_turns_the_defaults_off() {
 #[test]
 fn text_makes_a_string_only_of_a_payload_that_is_not_json() {
     let mut world =
-        World::new(json!({"topic": "d/{property}", "twin": "s-d", "reported": {"{property}": ""}, "text": true}));
+        TestIntake::new(json!({"topic": "d/{property}", "twin": "s-d", "reported": {"{property}": ""}, "text": true}));
     world.publish("d/t", "4.5");
     world.publish("d/mode", "defrost");
     assert_eq!((world.reported("d"), world.unreadable.len()), (json!({"t": 4.5, "mode": "defrost"}), 0));

@@ -18,7 +18,7 @@ use crate::twins::{LocalTwin, LocalTwins, Object, ReportPatch};
 /// The wall clock at the start, in seconds: 2027-01-15T08:00:00Z.
 pub(super) const START_S: i64 = 1_800_000_000;
 
-pub(super) struct World {
+pub(super) struct TestIntake {
     pub(super) twins: LocalTwins,
     intake: Intake<'static>,
     started: Instant,
@@ -45,7 +45,7 @@ pub(super) fn message(topic: &str, payload: &str, is_retained: bool) -> Message 
     Message { topic: topic.to_owned(), payload: Some(payload.as_bytes().to_vec().into()), is_retained, id: None }
 }
 
-impl World {
+impl TestIntake {
     pub(super) fn new(map: Value) -> Self {
         Self::with_maps(Object::from_iter([("m".to_owned(), map)]).into())
     }

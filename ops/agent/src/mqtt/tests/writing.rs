@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::world::{Kind, World};
+use super::world::{Kind, TestIntake};
 
 /// Returns a world whose device has applied the desired value, and was then switched off by its own button.
-fn switched_off_by_hand(kind: &Kind, maps: Value) -> World {
-    let mut world = World::with_maps(maps);
+fn switched_off_by_hand(kind: &Kind, maps: Value) -> TestIntake {
+    let mut world = TestIntake::with_maps(maps);
     world.receive(&[kind.notice(true, false), kind.state(false, false)]);
     world.desire("d", json!({kind.property: kind.on.0}));
     assert_eq!(world.writes(), kind.on.1);
@@ -100,7 +100,7 @@ fn restarts_of_the_agent_the_broker_and_a_bridge_and_map_edits_write_nothing() {
 #[test]
 fn a_command_that_a_dead_bridge_or_broker_may_have_lost_is_retried() {
     let kind = &Kind::all()[0];
-    let mut world = World::with_maps(kind.map.clone());
+    let mut world = TestIntake::with_maps(kind.map.clone());
     world.receive(&[kind.state(false, false)]);
     world.publish("zigbee2mqtt/bridge/state", "offline");
     world.desire("d", json!({"state": "ON"}));
@@ -130,7 +130,7 @@ fn an_enforced_value_is_restored_every_time() {
 #[test]
 fn a_command_is_repeated_only_when_the_device_reports_another_value_after_a_while() {
     let kind = &Kind::all()[1];
-    let mut world = World::with_maps(kind.with("enforce", json!(true)));
+    let mut world = TestIntake::with_maps(kind.with("enforce", json!(true)));
     world.receive(&[kind.state(false, false)]);
     world.desire("d", json!({"POWER": true}));
     world.receive(&[kind.state(false, false)]);
@@ -144,7 +144,7 @@ fn a_command_is_repeated_only_when_the_device_reports_another_value_after_a_whil
 
 #[test]
 fn a_new_value_is_sent_unless_the_device_is_known_to_have_it() {
-    let mut world = World::new(json!({"preset": "tasmota"}));
+    let mut world = TestIntake::new(json!({"preset": "tasmota"}));
     world.publish("stat/d/RESULT", r#"{"Dimmer": 1}"#);
     for dimmer in [1, 2, 1] {
         world.desire("d", json!({"Dimmer": dimmer}));
@@ -157,7 +157,7 @@ fn a_new_value_is_sent_unless_the_device_is_known_to_have_it() {
 
 #[test]
 fn a_colour_that_comes_back_with_more_members_is_confirmed() {
-    let mut world = World::new(json!({"preset": "zigbee2mqtt"}));
+    let mut world = TestIntake::new(json!({"preset": "zigbee2mqtt"}));
     world.publish("zigbee2mqtt/d", r#"{"color": {"hue": 1, "x": 0.3}}"#);
     world.desire("d", json!({"color": {"x": 0.17}}));
     for _ in 0..5 {
@@ -169,7 +169,7 @@ fn a_colour_that_comes_back_with_more_members_is_confirmed() {
 
 #[test]
 fn a_twin_stored_without_settled_values_keeps_its_topics_and_is_not_written() {
-    let mut world = World::new(json!({"preset": "tasmota"}));
+    let mut world = TestIntake::new(json!({"preset": "tasmota"}));
     let stored = json!({"version": 2, "desired": {"POWER": true}, "reported": {"POWER": false}, "topics": {"m/0": {"name": "d"}}});
     *world.twin("d") = serde_json::from_value(stored).unwrap();
     world.twin("d").resume(true);

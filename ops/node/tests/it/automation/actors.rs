@@ -2,12 +2,13 @@
 
 use serde_json::{Value, json};
 use twin_node::{NodeOptions, RunnerCommand};
+use twin_node_harness::shut_down;
 
 use crate::cells::{answered, put, three_with};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
 use crate::site_tokens::token_of;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const CART: &str = "export const add = ({ state }) => ({ state: state + 1 });
 export const pass = ({ call }) => ({ send: [1, 2].map(() => ({ name: 'add', ...call.payload })) });
@@ -83,15 +84,13 @@ async fn first_call_or_message_creates_its_twin_once_within_the_admit_limit_and_
     assert!(of_group("a-cart-6").expect(404).json()["detail"].as_str().unwrap().contains("as many devices"));
     admin.post("twins/nowhere-cart-1/calls/add", json!({})).expect(404);
     assert_eq!(admin.get("twins").json()["twins"].as_array().unwrap().len(), 7);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn reminders_set_by_a_call_invoke_turn_or_log_how_to_handle_them() {
-    let store = Store::open_in(
-        World::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await,
+    let store = LiveSite::open_in(
+        TempNode::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await,
     );
     let client = &store.client;
     client.put("twins/t", json!({"site": "store"})).expect(201);

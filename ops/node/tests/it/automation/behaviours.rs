@@ -4,12 +4,13 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 use twin_node::{NodeOptions, RunnerCommand};
+use twin_node_harness::shut_down;
 
 use crate::cells::{add_gateway, answered, leader, put, three_with};
 use crate::cells_moves::move_to;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 fn behaviour(client: &Client, twin: &str) -> Value {
     answered(|| client.get(&format!("twins/{twin}/behaviour")), &[200])
@@ -18,7 +19,7 @@ fn behaviour(client: &Client, twin: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn code_is_validated_tested_run_and_rolled_back_and_failures_open_an_alarm() {
     let world =
-        World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
+        TempNode::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let send = |payload: Value| client.post("twins/t/messages/m", json!({ "payload": payload }));
@@ -65,7 +66,7 @@ async fn code_is_validated_tested_run_and_rolled_back_and_failures_open_an_alarm
 #[tokio::test(flavor = "multi_thread")]
 async fn site_with_expensive_turns_delays_another_site_by_only_a_few_turns() {
     let world =
-        World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
+        TempNode::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
     let batch = |path: &str, label: fn(String) -> Value, fridge: Value| {
         let lines = (0..600).map(|number| label(format!("label-{number}"))).chain([fridge]);
@@ -163,7 +164,5 @@ async fn messages_from_many_twins_arrive_once_and_in_order_across_a_move_and_a_f
     assert_eq!(view["lastError"], Value::Null);
     until(|| behaviour(client, "open"), |view| view["state"] == json!(["store", "counter"]));
     assert_eq!(behaviour(client, "closed")["turns"], 0);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -8,14 +8,15 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{CallError, Gateway, MethodAnswer, Options, Refusal};
 use twin_node::{NodeOptions, RunnerCommand};
+use twin_node_harness::shut_down;
 
 use super::report;
 use crate::cells::{add_gateway, answered, leader, put, three_with};
 use crate::cells_moves::move_to;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const SHELF: &str = "export const add = ({ call, state }) => ({ state: state + call.payload, reply: state + call.payload });
 export const take = ({ state }) => (state > 0 ? { state: state - 1 } : { error: { code: 'sold-out', message: 'none left' } });
@@ -24,8 +25,8 @@ export function broken() {
   throw new Error('no');
 }";
 
-async fn store(runner: RunnerCommand) -> Store {
-    let store = Store::open_in(World::start_with(|options| NodeOptions { runner, ..options }).await);
+async fn store(runner: RunnerCommand) -> LiveSite {
+    let store = LiveSite::open_in(TempNode::start_with(|options| NodeOptions { runner, ..options }).await);
     store.client.put("twins/t", json!({"site": "store"})).expect(201);
     until(|| store.gateway.session(), Option::is_some);
     store
@@ -211,14 +212,12 @@ async fn calls_take_effect_once_across_a_site_move_and_a_failover() {
     let count = till.await.unwrap();
     assert_eq!((keyed(client), state(client)), (1000, json!(count)));
 
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn idempotency_key_of_a_call_is_kept_for_five_minutes_and_then_expires() {
-    let world = World::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await;
+    let world = TempNode::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     client.put("behaviours/shelf", json!({"on": ["call"], "code": SHELF})).expect(201);

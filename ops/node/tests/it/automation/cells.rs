@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::shut_down;
 use twin_wires::receiver::Receiver;
 
 use super::{messages, report, summary, warm_rule, webhook};
@@ -53,7 +54,5 @@ async fn alarms_and_reminders_arrive_once_and_in_order_across_moves_and_a_failov
         sent,
         ["alarm warm opened", "alarm warm cleared", "alarm warm opened", "reminder defrost", "alarm warm cleared"]
     );
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -8,13 +8,13 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Gateway, Options};
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, shut_down, start_node};
+use twin_testkit::AheadClock;
 
 use crate::cells::{add_gateway, answered, put, three_with};
 use crate::cells_moves::move_to;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::{AheadClock, client_of};
 
 const FRIDGES: [&str; 2] = ["fridge-1", "fridge-2"];
 const ALARM_AFTER: Duration = Duration::from_secs(300);
@@ -53,9 +53,7 @@ async fn a_dead_bus_gets_its_alarm_after_a_site_move_a_restore_and_a_renaming() 
     move_to(client, "first");
     let backup = until(|| client.send("POST", "backup", &[], None), |response| response.status == 200).body;
     gateway.shutdown().await;
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 
     let from = folder.path().join("all.twinbackup");
     let data_dir = folder.path().join("restored");

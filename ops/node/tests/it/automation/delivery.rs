@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use twin_automation_engine::{Automation, GatewayFinding};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::shut_down;
 use twin_storage::RowChange;
 use twin_storage::families::RowType;
 use twin_testkit::ports::free_local;
@@ -14,11 +15,11 @@ use twin_wires::receiver::Receiver;
 use super::servers::Server;
 use super::{allowing, messages, report, store_sending_to, summary, warm_rule, webhook};
 use crate::cells::{add_gateway, answered, put, three_with};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
-async fn send_events(store: &Store, names: impl IntoIterator<Item = String>) {
+async fn send_events(store: &LiveSite, names: impl IntoIterator<Item = String>) {
     report(&store.gateway, "fridge", 4.0).await;
     for name in names {
         store.gateway.event(&TwinId::new("fridge").unwrap(), &name, &json!(null)).await.unwrap();
@@ -63,7 +64,7 @@ async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
         .put("sinks/ops", json!({"format": "webhook", "url": format!("http://{addr}/"), "send": ["event"]}))
         .expect(201);
     send_events(&store, (0..EVENTS).map(|number| number.to_string())).await;
-    store.until("sinks/ops", |sink| queue(sink)["items"] == 0);
+    store.client.wait_for("sinks/ops", |sink| queue(sink)["items"] == 0);
     let expected: Vec<String> = (0..EVENTS).map(|number| format!("fridge event {number}")).collect();
     assert_eq!(summaries(&receiver, EVENTS), expected);
     let refused: usize = store.client.metric("twinmesh_sink_failures_total");
@@ -79,17 +80,17 @@ async fn receiver_that_rejects_everything_loses_nothing_but_one_bad_item_is_drop
     receiver.answer_with(400);
     send_events(&store, ["first", "second"].map(String::from)).await;
     until(|| store.client.metric::<u64>("twinmesh_sink_failures_total"), |failures| *failures >= 4);
-    let sink = store.until("sinks/ops", |sink| queue(sink)["error"].is_string());
+    let sink = store.client.wait_for("sinks/ops", |sink| queue(sink)["error"].is_string());
     assert_eq!(json!([queue(&sink)["items"], queue(&sink)["drops"]]), json!([2, null]));
 
     receiver.reject_bodies_with("malformed");
     receiver.answer_with(200);
-    store.until("sinks/ops", |sink| queue(sink)["items"] == 0);
+    store.client.wait_for("sinks/ops", |sink| queue(sink)["items"] == 0);
     assert_eq!(messages(&receiver, 2).len(), 2);
     receiver.take();
     send_events(&store, ["malformed", "third", "fourth"].map(String::from)).await;
     assert_eq!(summaries(&receiver, 3), ["fridge event third", "gap", "fridge event fourth"]);
-    let sink = store.until("sinks/ops", |sink| queue(sink)["items"] == 0 && queue(sink)["error"].is_null());
+    let sink = store.client.wait_for("sinks/ops", |sink| queue(sink)["items"] == 0 && queue(sink)["error"].is_null());
     assert_eq!(receiver.received().len(), 3, "the witness is not repeated");
     let drops = &queue(&sink)["drops"];
     let reason = drops["reason"].as_str().unwrap();
@@ -109,7 +110,9 @@ async fn an_unreadable_item_shows_as_the_sinks_error() {
     let items = until(|| cell.reader().scan(family, prefix, None, 1).unwrap().rows, |rows| !rows.is_empty());
     let damage = RowChange::put(family, items[0].0.clone(), "damaged".into());
     cell.lead().unwrap().commit_rows(vec![damage]).await.unwrap();
-    store.until("sinks/ops", |sink| queue(sink)["error"].as_str().is_some_and(|error| error.contains("cannot read")));
+    store
+        .client
+        .wait_for("sinks/ops", |sink| queue(sink)["error"].as_str().is_some_and(|error| error.contains("cannot read")));
     store.world.node.shutdown().await;
 }
 
@@ -131,7 +134,7 @@ async fn testing_resuming_or_updating_a_sink_ends_its_rate_limit_pause() {
             "put" => client.put("sinks/ops", webhook(&receiver)),
             _ => client.send("POST", &format!("sinks/ops/{action}"), &[], None),
         };
-        store.until("sinks/ops", |sink| queue(sink)["items"] == 0);
+        store.client.wait_for("sinks/ops", |sink| queue(sink)["items"] == 0);
     }
     store.world.node.shutdown().await;
 }
@@ -141,12 +144,12 @@ async fn webhook_is_signed_with_old_and_new_secret_after_a_url_change() {
     let receiver = Receiver::start().unwrap();
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     let dead_addr = dead.local_addr().unwrap();
-    let world = World::start_with(|options| {
+    let world = TempNode::start_with(|options| {
         let mut options = allowing(receiver.addr, options);
         options.sink_hosts.push(dead_addr.to_string().parse().unwrap());
         options
     });
-    let store = Store::open_in(world.await);
+    let store = LiveSite::open_in(world.await);
     let old = json!({"format": "webhook", "url": format!("http://{dead_addr}/"), "send": ["event"]});
     store.client.put("sinks/ops", old).expect(201);
     send_events(&store, ["waiting".to_owned()]).await;
@@ -164,7 +167,7 @@ async fn a_deleted_sites_own_alarm_is_cleared_for_a_sink_that_no_longer_selects_
     let finding = GatewayFinding::Faulty { gateways: vec!["g1".parse().unwrap()], reason: "no power".to_owned() };
     let automation = store.world.node.cluster().feature::<Automation>();
     automation.follow_findings(&"store".parse().unwrap(), &[("power", finding)]).await.unwrap();
-    store.until("sinks/ops", |sink| queue(sink)["items"] == 0);
+    store.client.wait_for("sinks/ops", |sink| queue(sink)["items"] == 0);
     store.client.put("sinks/ops", json!({"format": "webhook", "where": "site = 'other'"})).expect(200);
     assert!(store.client.delete("sites/store?cascade=true").status < 300);
     assert_eq!(summaries(&receiver, 2), ["alarm power opened", "alarm power cleared"]);
@@ -195,7 +198,5 @@ async fn the_alarms_of_a_site_deleted_in_another_cell_are_cleared_when_the_recei
     let told = messages(&receiver, 2);
     assert_eq!(summary(&told[1]), "fridge alarm warm cleared");
     assert_eq!(json!([told[1]["site"], told[1]["sequence"]]), json!(["store", 2]));
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -21,9 +21,9 @@ use twin_gateway::Gateway;
 use twin_node::{NodeOptions, RunnerCommand};
 use twin_wires::receiver::Receiver;
 
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 pub fn warm_rule() -> Value {
     json!({
@@ -37,8 +37,8 @@ pub fn allowing(addr: SocketAddr, options: NodeOptions) -> NodeOptions {
 }
 
 /// Opens a store with the rule `warm`, on a node whose sinks may connect to `addr`.
-async fn store_sending_to(addr: SocketAddr) -> Store {
-    let store = Store::open_in(World::start_with(|options| allowing(addr, options)).await);
+async fn store_sending_to(addr: SocketAddr) -> LiveSite {
+    let store = LiveSite::open_in(TempNode::start_with(|options| allowing(addr, options)).await);
     store.client.put("rules/warm", warm_rule()).expect(201);
     store
 }

@@ -16,7 +16,7 @@ use twin_gateway::{Credentials, Gateway, Options};
 
 use crate::http::Client;
 use crate::polling::connected;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 /// The interval between readings, which is also the step of the series.
 const STEP: Duration = Duration::from_mins(30);
@@ -102,8 +102,7 @@ struct StoreBox {
 
 impl StoreBox {
     fn new(client: &Client, name: &str, clock: BoxClock, node: SocketAddr) -> Self {
-        let made = client.post("sites/store/gateways", json!({ "name": name })).expect(201);
-        let credentials = Credentials::from_json(std::str::from_utf8(&made.body).unwrap()).unwrap();
+        let credentials = client.add_gateway("store", name);
         let state = tempfile::tempdir().unwrap();
         let clock = Arc::new(clock);
         let mut options = Options::new(node.to_string(), credentials.clone(), state.path());
@@ -149,7 +148,7 @@ fn alarms(client: &Client, fridge: &str) -> Vec<([i64; 2], bool, bool)> {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online() {
     let time = Arc::new(TrueClock::new());
-    let world = World::start_with_clock(time.clone()).await;
+    let world = TempNode::start_with_clock(time.clone()).await;
     let client = world.client();
     client.put("sites/store", json!({"enrolment": "open"})).expect(201);
     let rule = json!({"when": "properties.reported.temperature > 8", "for": "PT70M", "until": "properties.reported.temperature < 6", "alarm": {}});

@@ -9,13 +9,14 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_storage::families::RowType;
+use twin_testkit::AheadClock;
 
 use super::report;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
-use crate::world::{AheadClock, World, client_of};
+use crate::temp_node::TempNode;
 
 /// One hour, which is longer than a stored block of the series: with ten-second steps, a block spans 48 minutes.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -38,12 +39,12 @@ fn definition(keep: &str) -> Value {
     json!({"path": "properties.reported.temperature", "step": "PT10S", "keep": keep, "decimals": 1})
 }
 
-fn minima(store: &Store, range: &str) -> Vec<f64> {
+fn minima(store: &LiveSite, range: &str) -> Vec<f64> {
     let series = store.client.get(&format!("twins/fridge/series/t{range}")).expect(200).json();
     series["points"].as_array().unwrap().iter().map(|point| point[1].as_f64().unwrap()).collect()
 }
 
-fn stored_blocks(store: &Store) -> usize {
+fn stored_blocks(store: &LiveSite) -> usize {
     let cell = store.world.node.cluster().feature_context();
     let blocks = RowType::SERIES_BLOCK;
     cell.reader().scan(blocks.family, blocks.prefix, None, usize::MAX).unwrap().rows.len()
@@ -51,8 +52,8 @@ fn stored_blocks(store: &Store) -> usize {
 
 /// Opens a store whose fridge has reported 1.04, 2.04, 3.04 and 4.04 at hourly intervals. The series' first step ended
 /// before `keep` was set.
-async fn with_readings(clock: &Arc<FastClock>) -> Store {
-    let store = Store::open_in(World::start_with_clock(clock.clone()).await);
+async fn with_readings(clock: &Arc<FastClock>) -> LiveSite {
+    let store = LiveSite::open_in(TempNode::start_with_clock(clock.clone()).await);
     store.client.put("series/t", json!({"path": "properties.reported.temperature", "step": "PT10S"})).expect(201);
     for (hour, temperature) in [1.04, 2.04, 3.04, 4.04].into_iter().enumerate() {
         if hour == 2 {

@@ -12,7 +12,7 @@ use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
 
 use super::{report, store_sending_to};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
 
@@ -48,7 +48,7 @@ fn ask(addr: SocketAddr, method: &str, path: &str) -> Value {
 }
 
 /// Creates the sink, and waits until its server accepts a test message.
-fn put_sink(store: &Store, sink: Value) {
+fn put_sink(store: &LiveSite, sink: Value) {
     store.client.put("sinks/out", sink).expect(201);
     until(|| store.client.send("POST", "sinks/out/test", &[], None).json(), |test| test["delivered"] == true);
 }

@@ -4,12 +4,11 @@ use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_wires::receiver::Receiver;
 
 use super::{allowing, messages, report, store_sending_to, summary, webhook};
 use crate::polling::until;
-use crate::world::client_of;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_sink_follows_no_redirect_is_paused_by_410_and_loses_nothing() {
@@ -27,13 +26,14 @@ async fn a_sink_follows_no_redirect_is_paused_by_410_and_loses_nothing() {
     let test = client.send("POST", "sinks/ops/test", &[], None).expect(200).json();
     assert_eq!(json!([test["delivered"], test["status"]]), json!([false, 307]));
     report(&store.gateway, "fridge", 9.0).await;
-    store
-        .until("sinks/ops", |sink| sink["cells"]["first"]["queue"]["error"] == "the receiver answered with status 307");
+    store.client.wait_for("sinks/ops", |sink| {
+        sink["cells"]["first"]["queue"]["error"] == "the receiver answered with status 307"
+    });
     receiver.answer_with(410);
-    store.until("sinks/ops", |sink| sink["paused"].is_string());
+    store.client.wait_for("sinks/ops", |sink| sink["paused"].is_string());
     receiver.answer_with(200);
     report(&store.gateway, "fridge", 4.0).await;
-    store.until("sinks/ops", |sink| sink["cells"]["first"]["queue"]["items"] == 2);
+    store.client.wait_for("sinks/ops", |sink| sink["cells"]["first"]["queue"]["items"] == 2);
     assert!(receiver.received().is_empty());
     client.send("POST", "sinks/ops/resume", &[], None).expect(204);
     assert_eq!(
@@ -51,13 +51,14 @@ async fn a_full_queue_drops_its_oldest_events_keeps_the_alarm_and_reports_the_ga
     store.client.put("sinks/ops", webhook(&receiver)).expect(201);
     receiver.answer_with(410);
     report(&store.gateway, "fridge", 9.0).await;
-    store.until("sinks/ops", |sink| sink["paused"].is_string());
+    store.client.wait_for("sinks/ops", |sink| sink["paused"].is_string());
     let fridge = TwinId::new("fridge").unwrap();
     for number in 0..EVENTS {
         store.gateway.event(&fridge, &number.to_string(), &json!("x".repeat(8000))).await.unwrap();
     }
     store.gateway.drained().await.unwrap();
-    let queue = store.until("sinks/ops", |sink| sink["cells"]["first"]["queue"]["bytes"].as_u64() <= Some(4 << 20));
+    let queue =
+        store.client.wait_for("sinks/ops", |sink| sink["cells"]["first"]["queue"]["bytes"].as_u64() <= Some(4 << 20));
     let queue = &queue["cells"]["first"]["queue"];
     let (kept, dropped) = (queue["items"].as_u64().unwrap() as usize, queue["dropped"].as_u64().unwrap() as usize);
     assert!(dropped > 0 && kept + dropped == EVENTS + 1, "{queue}");
@@ -80,7 +81,9 @@ async fn a_deleted_site_leaves_only_its_alarm_messages_in_a_paused_sink() {
     store.client.put("sinks/ops", webhook(&receiver)).expect(201);
     receiver.answer_with(410);
     report(&store.gateway, "fridge", 9.0).await;
-    store.until("sinks/ops", |sink| sink["paused"].is_string() && sink["cells"]["first"]["queue"]["items"] == 1);
+    store
+        .client
+        .wait_for("sinks/ops", |sink| sink["paused"].is_string() && sink["cells"]["first"]["queue"]["items"] == 1);
     store.gateway.event(&TwinId::new("fridge").unwrap(), "door", &json!(null)).await.unwrap();
     store.gateway.drained().await.unwrap();
     assert!(store.client.delete("sites/store?cascade=true").status < 300);

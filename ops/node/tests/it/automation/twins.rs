@@ -9,16 +9,16 @@ use twin_gateway::Severity;
 use twin_wires::receiver::Receiver;
 
 use super::{messages, report, store_sending_to, summary, warm_rule, webhook};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_warm_fridge_starts_its_fan_and_its_alarm_reaches_a_signed_webhook() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
-    let Store { client, gateway, .. } = &store;
+    let LiveSite { client, gateway, .. } = &store;
     let secret = client.put("sinks/ops", webhook(&receiver)).expect(201).json()["secret"].as_str().unwrap().to_owned();
     client.put("series/temperature", json!({"path": "properties.reported.temperature", "step": "P1D"})).expect(201);
     report(gateway, "fridge", 4.5).await;
@@ -62,7 +62,7 @@ async fn a_warm_fridge_starts_its_fan_and_its_alarm_reaches_a_signed_webhook() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn new_rule_applies_to_idle_twins_and_a_site_token_sees_only_its_sites_alarms() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     let client = &store.client;
     report(&store.gateway, "fridge", 9.0).await;
     let door =
@@ -88,8 +88,7 @@ async fn new_rule_applies_to_idle_twins_and_a_site_token_sees_only_its_sites_ala
     };
     until(|| names(client), |names| names == "broken broken broken broken broken door warm");
 
-    let token = client.post("tokens", json!({"name": "manager", "scope": "steer", "site": "store"})).expect(201).json();
-    let manager = Client { addr: client.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let manager = client.add_token(json!({"name": "manager", "scope": "steer", "site": "store"}));
     assert_eq!(names(&manager), "door warm");
     assert_eq!(manager.get("alarms?twin=lyon-1").json()["items"], json!([]));
     assert_eq!(manager.get("alarms?site=lyon").problem(403), "outside-site");
@@ -103,7 +102,7 @@ async fn new_rule_applies_to_idle_twins_and_a_site_token_sees_only_its_sites_ala
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn filter_refuses_single_and_bulk_writes_and_the_error_names_filter_and_path() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/label", json!({"desired": {"price": 2}})).expect(201);
     client
@@ -140,7 +139,7 @@ async fn filter_refuses_single_and_bulk_writes_and_the_error_names_filter_and_pa
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_preview_counts_the_twins_that_a_filter_would_refuse_and_changes_nothing() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("sites/lyon", json!({})).expect(201);
     for (id, site, lowest, price) in [("a", "default", 1, 5), ("b", "lyon", 3, 5), ("c", "lyon", 1, 2)] {
@@ -167,7 +166,7 @@ async fn a_preview_counts_the_twins_that_a_filter_would_refuse_and_changes_nothi
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_reminder_survives_a_restart() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     assert_eq!(client.put("twins/fridge/reminders/defrost", json!({"in": "PT2S"})).problem(404), "twin-not-found");
     client.put("twins/fridge", json!({})).expect(201);
@@ -184,19 +183,19 @@ async fn a_reminder_survives_a_restart() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn silent_devices_of_an_offline_store_share_one_site_alarm() {
-    let store = Store::open().await;
+    let store = LiveSite::open().await;
     for number in 0..20 {
         report(&store.gateway, &format!("fridge-{number}"), 4.0).await;
     }
     store.gateway.shutdown().await;
     store.client.put("rules/silent", json!({"silentFor": "PT10S", "alarm": {"severity": "major"}})).expect(201);
-    let alarms = store.until("alarms", |page| page["items"] != json!([]))["items"].clone();
+    let alarms = store.client.wait_for("alarms", |page| page["items"] != json!([]))["items"].clone();
     assert_eq!(
         json!([alarms[0]["site"], alarms[0]["deviceId"], alarms[0]["name"], alarms[1]]),
         json!(["store", null, "silent", null])
     );
     store.client.send("POST", "sites/store/alarms/silent/acknowledge", &[], None).expect(200);
     store.client.delete("rules/silent").expect(204);
-    store.until("alarms", |page| page["items"] == json!([]));
+    store.client.wait_for("alarms", |page| page["items"] == json!([]));
     store.world.node.shutdown().await;
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::metrics::WITHOUT_SAMPLES;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const DASHBOARD: &str = include_str!("../../../../deploy/grafana/twinmesh.json");
 const METRICS: &str = include_str!("../../../../../docs/metrics.md");
@@ -119,7 +119,7 @@ fn check(place: &str, expression: &str, known: &BTreeMap<String, BTreeSet<String
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_exports() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": 1}})).expect(201);
     let text = client.metrics();

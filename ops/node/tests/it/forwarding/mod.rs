@@ -257,7 +257,7 @@ async fn console_sign_in_works_through_a_standby() {
     let json = [("Content-Type", "application/json")];
     let body = json!({ "code": code }).to_string();
     let made = client.send_bare("POST", "/console/token", &json, Some(body.as_bytes())).expect(201).json();
-    let page = Client { addr: client.addr, token: made["token"].as_str().unwrap().to_owned() };
+    let page = client.with_token(made["token"].as_str().unwrap());
     assert_eq!(page.get("token").expect(200).json()["consoleOf"], "admin");
     two.stop().await;
 }

@@ -1,6 +1,7 @@
 //! Tests the wording of alarm e-mails, and acknowledging an alarm through the link in an e-mail.
 
 use serde_json::{Value, json};
+use twin_node_harness::shut_down;
 use twin_wires::mailbox::{Mail, Mailbox};
 
 use super::notification::{Chain, MINUTE};
@@ -210,7 +211,5 @@ async fn a_link_works_on_every_node_after_its_site_has_moved_while_the_policy_na
     }
     tell("office@chain.example");
     answered(|| link.send(admin, ""), &[410]);
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 use twin_wires::mailbox::Mailbox;
 use twin_wires::receiver::Receiver;
 
@@ -19,17 +19,17 @@ use crate::automation::series::FastClock;
 use crate::cells::{answered, put};
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::{World, client_of};
+use crate::temp_node::TempNode;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 
 /// Starts a node on a clock that the test advances. A twin with the tag `warm` gets an alarm, and
 /// `{site}@chain.example` has the role `manager`.
-pub(super) async fn start(hosts: &[SocketAddr]) -> (World, Client, Arc<FastClock>) {
+pub(super) async fn start(hosts: &[SocketAddr]) -> (TempNode, Client, Arc<FastClock>) {
     let clock = Arc::<FastClock>::default();
     let sink_hosts: Vec<_> = hosts.iter().map(|host| host.to_string().parse().unwrap()).collect();
     let world =
-        World::start_with(|options| NodeOptions { clock: clock.clone(), sink_hosts: sink_hosts.clone(), ..options })
+        TempNode::start_with(|options| NodeOptions { clock: clock.clone(), sink_hosts: sink_hosts.clone(), ..options })
             .await;
     let admin = world.client();
     put(&admin, "rules/warm", &json!({"when": "tags.warm = true", "alarm": {"severity": "critical"}}));

@@ -12,7 +12,7 @@ use super::{person, set_up};
 use crate::automation::report;
 use crate::automation::series::FastClock;
 use crate::cells::{answered, put};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
 
@@ -207,7 +207,7 @@ async fn offline_gateway_opens_a_lapse_only_if_a_policy_does_not_select_its_syst
     set_up(&admin, &mailbox);
     put_rule(&admin);
     super::delivery::put_policy(&admin, json!({"address": "desk@chain.example"}));
-    let store = Store::open_in(world);
+    let store = LiveSite::open_in(world);
     report(&store.gateway, "fridge-1", 4.0).await;
     store.gateway.shutdown().await;
     pass(&clock, 5);

@@ -13,13 +13,13 @@ use super::{person, set_up};
 use crate::automation::report;
 use crate::automation::series::FastClock;
 use crate::cells::{answered, put};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 struct Chain {
-    world: World,
+    world: TempNode,
     admin: Client,
     clock: Arc<FastClock>,
     mailbox: Mailbox,
@@ -311,7 +311,7 @@ async fn a_store_that_has_opened_without_a_box_is_told_of() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_outage_is_muted_only_while_all_its_devices_are() {
     let Chain { world, admin, clock, mailbox, .. } = Chain::watched().await;
-    let store = Store::open_in(world);
+    let store = LiveSite::open_in(world);
     for fridge in ["fridge-a", "fridge-b"] {
         report(&store.gateway, fridge, 4.0).await;
         put(&admin, &format!("twins/{fridge}/mute"), &json!({"for": "1h", "reason": "repair"}));
@@ -329,7 +329,7 @@ async fn an_outage_is_muted_only_while_all_its_devices_are() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_failed_template_skips_the_manager_and_a_box_fault_waits_five_minutes() {
     let Chain { world, admin, clock, mailbox, .. } = Chain::watched().await;
-    let store = Store::open_in(world);
+    let store = LiveSite::open_in(world);
     put(&admin, "templates/oven", &json!({"id": "oven-*", "tags": {"kind": "oven"}, "desired": {"heat": 1}}));
     put(&admin, "filters/oven", &json!({"where": "tags.kind = 'oven'", "desired": {"required": ["mode"]}}));
     report(&store.gateway, "oven-1", 180.0).await;

@@ -40,5 +40,5 @@ fn code_for(client: &Client, mailbox: &Mailbox, address: &str) -> Value {
 /// Signs a person in by e-mail link, and returns a client with that person's token.
 fn person(client: &Client, mailbox: &Mailbox, address: &str) -> Client {
     let exchange = || post_without_token(client, "/console/token", &code_for(client, mailbox, address));
-    Client { addr: client.addr, token: answered(exchange, &[201])["token"].as_str().unwrap().to_owned() }
+    client.with_token(answered(exchange, &[201])["token"].as_str().unwrap())
 }

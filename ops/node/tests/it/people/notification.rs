@@ -11,14 +11,14 @@ use super::{person, set_up};
 use crate::automation::series::FastClock;
 use crate::automation::{allowing, report, warm_rule};
 use crate::cells::{answered, put};
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 
 pub(super) struct Chain {
-    pub(super) store: Store,
+    pub(super) store: LiveSite,
     pub(super) mailbox: Mailbox,
     pub(super) clock: Arc<FastClock>,
 }
@@ -29,8 +29,9 @@ impl Chain {
     pub(super) async fn start() -> Self {
         let mailbox = Mailbox::start().unwrap();
         let clock = Arc::<FastClock>::default();
-        let store = Store::open_in(
-            World::start_with(|options| NodeOptions { clock: clock.clone(), ..allowing(mailbox.addr, options) }).await,
+        let store = LiveSite::open_in(
+            TempNode::start_with(|options| NodeOptions { clock: clock.clone(), ..allowing(mailbox.addr, options) })
+                .await,
         );
         let admin = &store.client;
         set_up(admin, &mailbox);

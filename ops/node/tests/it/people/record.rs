@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use crate::automation::series::FastClock;
 use crate::automation::{report, warm_rule};
 use crate::cells::answered;
-use crate::gateway::Store;
+use crate::gateway::LiveSite;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_device() {
     let clock = Arc::<FastClock>::default();
-    let store = Store::open_in(World::start_with_clock(clock.clone()).await);
+    let store = LiveSite::open_in(TempNode::start_with_clock(clock.clone()).await);
     let admin = &store.client;
     admin.put("sites/store", json!({"timeZone": "Asia/Tokyo"})).expect(200);
     admin.put("rules/warm", warm_rule()).expect(201);
@@ -92,7 +92,7 @@ async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_de
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_past_day_stays_as_it_was_through_a_retag_a_rename_and_a_deletion() {
     let clock = Arc::<FastClock>::default();
-    let store = Store::open_in(World::start_with_clock(clock.clone()).await);
+    let store = LiveSite::open_in(TempNode::start_with_clock(clock.clone()).await);
     let admin = &store.client;
     admin.put("rules/warm", warm_rule()).expect(201);
     let mut series = json!({"where": "tags.kind = 'fridge'", "path": "properties.reported.temperature"});
@@ -124,7 +124,7 @@ async fn a_past_day_stays_as_it_was_through_a_retag_a_rename_and_a_deletion() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn config_preview_warns_of_lost_readings_and_of_series_steps_that_span_midnight() {
-    let world = World::start().await;
+    let world = TempNode::start().await;
     let admin = world.client();
     let series = |keep| json!({"path": "properties.reported.temperature", "step": "PT1H", "keep": keep});
     admin.put("series/t", series("P30D")).expect(201);

@@ -18,7 +18,7 @@ use twin_node_harness::start_node;
 use crate::automation::series::FastClock;
 use crate::cells::answered;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const DEVICES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 300;
@@ -34,7 +34,7 @@ struct Model {
 }
 
 struct Run {
-    world: World,
+    world: TempNode,
     clock: Arc<FastClock>,
     credentials: Credentials,
     model: Model,
@@ -48,7 +48,7 @@ struct Run {
 impl Run {
     async fn start() -> Self {
         let clock = Arc::<FastClock>::default();
-        let world = World::start_with_clock(clock.clone()).await;
+        let world = TempNode::start_with_clock(clock.clone()).await;
         let admin = world.client();
         for site in ["sites/store", "sites/other"] {
             admin.put(site, json!({"enrolment": "registered"})).expect(201);
@@ -157,7 +157,7 @@ impl Run {
         };
         tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
         let node = start_node(NodeOptions { clock: self.clock.clone(), ..NodeOptions::local(data_dir) }).await;
-        std::mem::replace(&mut self.world, World { dir, node }).node.shutdown().await;
+        std::mem::replace(&mut self.world, TempNode { dir, node }).node.shutdown().await;
     }
 
     fn check(&self) {

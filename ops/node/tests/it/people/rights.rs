@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_node_harness::shut_down;
 use twin_wires::mailbox::Mailbox;
 
 use super::{code_for, person, post_without_token, set_up};
@@ -16,7 +17,7 @@ use crate::cells_moves::move_site;
 use crate::http::Client;
 use crate::polling::until;
 use crate::site_tokens::walk_operations;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const NORTH: &str = "site.tags.region = 'north'";
 const CELLS: [&str; 3] = ["first", "berlin", "paris"];
@@ -92,7 +93,7 @@ async fn roles_confine_people_to_their_sites_across_cells_moves_and_retags() {
     let manager = person(&clients[2], &mailbox, "kassel@chain.example");
     let area = person(&clients[0], &mailbox, "area@chain.example");
     let token = answered(|| admin.post("tokens", json!({"name": "north", "scope": "steer", "sites": NORTH})), &[201]);
-    let token = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let token = admin.with_token(token["token"].as_str().unwrap());
     sees_only(&clients, &manager, &["kassel".to_owned()].into());
     sees_only(&clients, &area, &north);
     walk_operations(admin, &[&manager, &area, &token]);
@@ -136,18 +137,18 @@ async fn roles_confine_people_to_their_sites_across_cells_moves_and_retags() {
         let client = Client { addr: node.addr, token: area.token.clone() };
         assert_eq!(until(|| client.get("twins/ours"), |answer| answer.status < 500).problem(401), "no-role");
     }
-    for node in nodes {
-        node.shutdown().await;
-    }
+    shut_down(nodes).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn roles_combine_per_site_and_links_and_sessions_expire() {
     let mailbox = Mailbox::start().unwrap();
     let clock = Arc::<FastClock>::default();
-    let world =
-        World::start_with(|options| twin_node::NodeOptions { clock: clock.clone(), ..allowing(mailbox.addr, options) })
-            .await;
+    let world = TempNode::start_with(|options| twin_node::NodeOptions {
+        clock: clock.clone(),
+        ..allowing(mailbox.addr, options)
+    })
+    .await;
     let admin = world.client();
     for site in ["kassel", "lyon"] {
         admin.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -173,7 +174,7 @@ async fn roles_combine_per_site_and_links_and_sessions_expire() {
     let token = post_without_token(&admin, "/console/token", &code).expect(201).json();
     assert_eq!(post_without_token(&admin, "/console/token", &code).problem(401), "code-over");
     assert_eq!(token["steerSites"], json!(["kassel"]));
-    let manager = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    let manager = admin.with_token(token["token"].as_str().unwrap());
     let price = json!({"desired": {"price": 2}});
     manager.get("twins/in-lyon").expect(200);
     manager.patch("twins/in-lyon", price.clone()).expect(404);

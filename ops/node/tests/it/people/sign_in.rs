@@ -15,7 +15,7 @@ use super::{code_for, person, post_without_token, set_up};
 use crate::automation::allowing;
 use crate::http::Client;
 use crate::polling::until;
-use crate::world::World;
+use crate::temp_node::TempNode;
 
 const ANNA: &str = "anna@chain.example";
 
@@ -52,14 +52,14 @@ fn start_provider() -> SocketAddr {
 
 /// A node with the test's OpenID provider, and a role for Anna's address.
 struct Office {
-    world: World,
+    world: TempNode,
     issuer: String,
 }
 
 impl Office {
     async fn start() -> Self {
         let provider = start_provider();
-        let world = World::start_with(|options| allowing(provider, options)).await;
+        let world = TempNode::start_with(|options| allowing(provider, options)).await;
         world.client().put("roles/office", json!({"scope": "read", "sites": "all", "members": [ANNA]})).expect(201);
         Self { world, issuer: format!("http://{provider}") }
     }
@@ -155,9 +155,9 @@ async fn two_tabs_sign_in_side_by_side_and_cookies_do_not_pile_up() {
     office.world.node.shutdown().await;
 }
 
-async fn start_with_links() -> (World, Mailbox) {
+async fn start_with_links() -> (TempNode, Mailbox) {
     let mailbox = Mailbox::start().unwrap();
-    let world = World::start_with(|options| allowing(mailbox.addr, options)).await;
+    let world = TempNode::start_with(|options| allowing(mailbox.addr, options)).await;
     set_up(&world.client(), &mailbox);
     world.client().put("roles/office", json!({"scope": "steer", "sites": "all", "members": [ANNA]})).expect(201);
     (world, mailbox)

@@ -5,7 +5,7 @@ use twin_gateway::Lan;
 
 use super::free_address;
 use super::network::Network;
-use super::store::{Store, device, lan, report, with_neighbour};
+use super::store::{UplinkSite, device, lan, report, with_neighbour};
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
 use crate::tcp_proxy::NodeProxy;
@@ -20,7 +20,7 @@ fn rising(simulator: &Simulator) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_apply_once_while_two_gateways_act_as_holder() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let simulator = Simulator::new(&store.node, "s", "g0");
     rising(&simulator);
     let address = free_address("127.0.0.9").to_string();
@@ -59,7 +59,7 @@ async fn reports_apply_once_while_two_gateways_act_as_holder() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uplink_fails_over_on_tcp_when_udp_is_blocked() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let node_proxy = NodeProxy::to(quic_addr(&store.node));
     let simulator = Simulator::of(&credentials(&store.node, "s", "g0"), &node_proxy.addr.to_string());
     rising(&simulator);

@@ -1,13 +1,13 @@
 //! Measures the traffic on an idle store's uplink.
 
-use super::store::{Store, lan};
+use super::store::{UplinkSite, lan};
 use crate::raw_gateway::quic_addr;
 use crate::tcp_proxy::NodeProxy;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn heartbeats_of_idle_gateways_share_packets() {
     const GATEWAYS: usize = 8;
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let node_proxy = NodeProxy::to(quic_addr(&store.node));
     node_proxy.let_udp_pass();
     (1..=GATEWAYS).for_each(|gateway| store.add(lan(gateway), Some(node_proxy.addr)));

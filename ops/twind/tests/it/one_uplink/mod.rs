@@ -24,14 +24,14 @@ use twin_gateway::{Gateway, Lan, Options};
 use twin_testkit::ports::free_port;
 use twin_transports::limits::PROXIED_GATEWAYS_MAX;
 
-pub use self::store::{Store, TIMEOUT, device, lan, with_neighbour};
+pub use self::store::{TIMEOUT, UplinkSite, device, lan, with_neighbour};
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn store_shares_one_uplink_which_fails_over_when_holder_stops() {
-    let store = Store::open(3);
+    let store = UplinkSite::open(3);
     let holder = store.wait_for_holder(3).await;
     store.until("two links are relayed", |_| store.node.metric("twinmesh_carried_links_open") == 2).await;
     for gateway in 1..=3 {
@@ -55,7 +55,7 @@ async fn store_shares_one_uplink_which_fails_over_when_holder_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_holder_is_replaced_and_uses_new_holder_when_it_resumes() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let events = store.node.events();
     // The first gateway is a separate process, so that it can be paused and killed.
     let simulator = Simulator::new(&store.node, "s", "g0");
@@ -95,7 +95,7 @@ async fn paused_holder_is_replaced_and_uses_new_holder_when_it_resumes() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_without_route_to_node_connects_through_neighbour() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
     let nowhere = free_address("127.0.0.1");
@@ -107,7 +107,7 @@ async fn gateway_without_route_to_node_connects_through_neighbour() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn idle_connections_cannot_exhaust_a_proxys_slots() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
     store.until("g1 holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
@@ -127,7 +127,7 @@ async fn idle_connections_cannot_exhaust_a_proxys_slots() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn uplink_fails_over_when_holder_is_removed() {
-    let store = Store::open(3);
+    let store = UplinkSite::open(3);
     let holder = store.wait_for_holder(3).await;
     assert!(store.node.request("DELETE", &format!("sites/s/gateways/g{holder}"), None).0 < 300);
     let rest: Vec<usize> = (1..=3).filter(|gateway| *gateway != holder).collect();
@@ -139,7 +139,7 @@ async fn uplink_fails_over_when_holder_is_removed() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn unusable_lan_address_is_refused() {
-    let store = Store::open(0);
+    let store = UplinkSite::open(0);
     let dir = tempfile::tempdir().unwrap();
     let credentials = credentials(&store.node, "s", "g");
     for (lan, word) in [
@@ -156,7 +156,7 @@ async fn unusable_lan_address_is_refused() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let taken = TcpListener::bind("127.0.0.2:0").unwrap();
     store.add(Lan::new(taken.local_addr().unwrap().to_string()), None);
     // A documentation address (TEST-NET-1), which the gateway cannot bind.
@@ -184,7 +184,7 @@ async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() 
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn invalid_uplink_setting_is_refused_with_pointer_to_field() {
-    let store = Store::open(0);
+    let store = UplinkSite::open(0);
     for (uplink, status, pointer) in [
         (json!({"mode": "two"}), 422, "/uplink/mode"),
         (json!({"prox": "g1"}), 422, "/uplink/prox"),

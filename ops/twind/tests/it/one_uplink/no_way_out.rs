@@ -5,7 +5,7 @@ use twin_gateway::Lan;
 use twin_wires::PartitionKind;
 
 use super::free_address;
-use super::store::{Store, device, lan, with_neighbour};
+use super::store::{UplinkSite, device, lan, with_neighbour};
 use super::wired::Wired;
 use crate::tcp_proxy::NodeProxy;
 
@@ -55,7 +55,7 @@ async fn relayed_gateway_follows_its_neighbour_to_a_new_link() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_reconnects_after_its_only_proxy_restarts() {
-    let mut store = Store::open(0);
+    let mut store = UplinkSite::open(0);
     let address = free_address("127.0.0.2").to_string();
     store.add(Lan::new(address.clone()), None);
     store.add(with_neighbour(lan(2), address.clone()), Some(free_address("127.0.0.1")));

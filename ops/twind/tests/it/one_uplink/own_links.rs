@@ -4,11 +4,11 @@ use serde_json::json;
 use tokio::time::Instant;
 use twin_gateway::Lan;
 
-use super::store::{Store, TIMEOUT};
+use super::store::{TIMEOUT, UplinkSite};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn switching_to_mode_each_restores_own_links_without_loss() {
-    let store = Store::open(3);
+    let store = UplinkSite::open(3);
     store.wait_for_holder(3).await;
     let each = json!({"uplink": {"mode": "each"}});
     assert_eq!(store.node.request("PUT", "sites/s", Some(each)).0, 200);
@@ -32,7 +32,7 @@ async fn switching_to_mode_each_restores_own_links_without_loss() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_without_lan_settings_keeps_its_own_link_and_never_holds_the_uplink() {
-    let mut store = Store::open(2);
+    let mut store = UplinkSite::open(2);
     let holder = store.wait_for_holder(2).await;
     store.add(None::<Lan>, None);
     store.report(3, 1).await;

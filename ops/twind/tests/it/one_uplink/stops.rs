@@ -1,6 +1,6 @@
 //! Tests a graceful stop of the uplink's holder.
 
-use super::store::Store;
+use super::store::UplinkSite;
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -8,7 +8,7 @@ async fn repeated_graceful_stops_of_the_holder_hand_over_the_uplink_without_back
     /// The number of stops. It exceeds the four holder changes allowed without a backoff, to check that graceful
     /// handovers do not count towards that limit.
     const TIMES: usize = 6;
-    let store = Store::open(0);
+    let store = UplinkSite::open(0);
     let simulators: Vec<Simulator> = (1..=3)
         .map(|gateway| {
             let simulator = Simulator::new(&store.node, "s", &format!("g{gateway}"));

@@ -4,15 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
-use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
-use twin_core::numbers::WallTime;
 use twin_gateway::{Gateway, Lan, Options};
-use twin_testkit::wait_for;
+use twin_testkit::{AheadClock, wait_for};
 
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
@@ -20,7 +17,7 @@ use crate::raw_gateway::{credentials, quic_addr};
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A node, and gateways `g1`, `g2` and so on, each with one device: `d1`, `d2` and so on.
-pub struct Store {
+pub struct UplinkSite {
     pub node: Twind,
     pub gateways: Vec<Gateway>,
     /// The options of each gateway, for restarts.
@@ -28,28 +25,6 @@ pub struct Store {
     /// The clock that all gateways share.
     pub clock: Arc<AheadClock>,
     dirs: Vec<TempDir>,
-}
-
-/// A wrapper of the system clock that lets a test advance the monotonic time.
-pub struct AheadClock {
-    system: SystemClock,
-    ahead: Mutex<Duration>,
-}
-
-impl AheadClock {
-    pub fn jump(&self, by: Duration) {
-        *self.ahead.lock() += by;
-    }
-}
-
-impl Clock for AheadClock {
-    fn wall(&self) -> WallTime {
-        self.system.wall()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.system.monotonic() + *self.ahead.lock()
-    }
 }
 
 pub fn device(gateway: usize) -> TwinId {
@@ -67,13 +42,13 @@ pub fn lan(gateway: usize) -> Lan {
     Lan::new(format!("127.0.0.{}:0", gateway + 1))
 }
 
-impl Store {
+impl UplinkSite {
     pub fn open(gateways: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Twind::start(dir.path());
         let made = node.request("PUT", "sites/s", Some(json!({"enrolment": "open", "uplink": {"mode": "one"}})));
         assert_eq!(made.0, 201, "{}", made.1);
-        let clock = Arc::new(AheadClock { system: SystemClock::new(), ahead: Mutex::default() });
+        let clock = Arc::default();
         let mut store = Self { node, gateways: Vec::new(), options: Vec::new(), clock, dirs: vec![dir] };
         for gateway in 1..=gateways {
             store.add(lan(gateway), None);

@@ -6,7 +6,7 @@ use twin_gateway::Lan;
 
 use super::free_address;
 use super::network::Network;
-use super::store::{Store, TIMEOUT};
+use super::store::{TIMEOUT, UplinkSite};
 use crate::raw_gateway::quic_addr;
 use crate::tcp_proxy::NodeProxy;
 
@@ -15,7 +15,7 @@ const STABLE_REPORTS: usize = 20;
 
 /// A store in which every route, between gateways and to the node, passes through a relay that the test controls.
 pub struct Wired {
-    pub store: Store,
+    pub store: UplinkSite,
     pub lan: Network,
     pub node_proxies: Vec<NodeProxy>,
     /// The number of reports that each gateway has sent.
@@ -24,7 +24,8 @@ pub struct Wired {
 
 impl Wired {
     pub async fn open(gateways: usize) -> Self {
-        let mut wired = Self { store: Store::open(0), lan: Network::default(), node_proxies: Vec::new(), reports: 0 };
+        let mut wired =
+            Self { store: UplinkSite::open(0), lan: Network::default(), node_proxies: Vec::new(), reports: 0 };
         for gateway in 1..=gateways {
             let address = free_address(&format!("127.0.0.{}", gateway + 1));
             let advertise = Some(wired.lan.wire_to(gateway, address).await.to_string());

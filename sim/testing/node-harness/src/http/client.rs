@@ -4,8 +4,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
+use twin_testkit::blocking::wait_for;
+use twin_transports::auth::Credentials;
 
 use super::{Events, Incoming, Request, Response, tcp};
 
@@ -62,6 +64,34 @@ impl Client {
     /// Sends a request without the token.
     pub fn send_bare(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Response {
         self.bare_request(method, path, headers, body).send(self.connect()).unwrap()
+    }
+
+    /// Polls `path` until the status is 200 and the body satisfies `accept`, and returns the body.
+    #[track_caller]
+    pub fn wait_for(&self, path: &str, accept: impl Fn(&Value) -> bool) -> Value {
+        let read = || {
+            let response = self.get(path);
+            (response.status, response.json())
+        };
+        wait_for(path, read, |(status, body)| *status == 200 && accept(body)).1
+    }
+
+    /// Returns a client of the same node with another token.
+    pub fn with_token(&self, token: &str) -> Self {
+        Self { addr: self.addr, token: token.to_owned() }
+    }
+
+    /// Creates a token with these settings, and returns a client that uses it.
+    #[track_caller]
+    pub fn add_token(&self, settings: Value) -> Self {
+        self.with_token(self.post("tokens", settings).expect(201).json()["token"].as_str().unwrap())
+    }
+
+    /// Adds a gateway to a site, and returns its credentials.
+    #[track_caller]
+    pub fn add_gateway(&self, site: &str, name: &str) -> Credentials {
+        let made = self.post(&format!("sites/{site}/gateways"), json!({ "name": name })).expect(201);
+        Credentials::from_json(&made.text()).unwrap()
     }
 
     /// The text of `/metrics`.

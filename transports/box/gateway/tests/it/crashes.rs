@@ -6,7 +6,7 @@ use serde_json::json;
 use twin_gateway::{Gateway, OUTBOX_FILE, Receipts, Report, ReportError, TwinId, Value};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 /// Reports a patch with its position in a source.
 pub(crate) async fn report_at(
@@ -29,7 +29,7 @@ fn crash(from: &Path) -> tempfile::TempDir {
 
 #[twin_sim_kernel::test]
 async fn durable_reports_survive_a_crash() {
-    let world = World::new(true);
+    let world = TwinBackend::new(true);
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
     let mut offline = node.options("g1", dir.path());
@@ -48,7 +48,7 @@ async fn durable_reports_survive_a_crash() {
 
 #[twin_sim_kernel::test]
 async fn reports_made_while_connected_take_effect_once_across_crashes() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let labels: Vec<_> = (0..8).map(|n| id(&format!("label-{n}"))).collect();
     let mut state_dir = dir.path().to_owned();
@@ -91,7 +91,7 @@ async fn reports_made_while_connected_take_effect_once_across_crashes() {
 
 #[twin_sim_kernel::test]
 async fn source_resumed_from_its_position_applies_each_row_once() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("sensor");
     let mut state_dir = dir.path().to_owned();
@@ -124,7 +124,7 @@ async fn source_resumed_from_its_position_applies_each_row_once() {
 
 #[twin_sim_kernel::test]
 async fn repeated_source_position_is_refused_and_changes_nothing() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     report_at(&gateway, &id("d"), json!({"a": 1}), "s", 5).await.unwrap();
@@ -139,7 +139,7 @@ async fn repeated_source_position_is_refused_and_changes_nothing() {
 
 #[twin_sim_kernel::test]
 async fn rolled_back_outbox_gets_a_new_identity_and_sends_only_new_reports() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("label-1");
     let gateway = node.gateway("g1", dir.path());

@@ -5,11 +5,11 @@ use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
 use twin_gateway::{NotReplayed, Outlook, ReplayError};
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 #[twin_sim_kernel::test]
 async fn replayable_dead_letters_are_replayed_once_and_useless_ones_discarded() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let (label, wrong) = (id("label"), id("wrong"));

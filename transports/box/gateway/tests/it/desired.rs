@@ -8,11 +8,11 @@ use twin_gateway::MethodAnswer;
 use twin_testkit::until;
 use twin_transports::frames::device::CallOutcome;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 #[twin_sim_kernel::test]
 async fn desired_change_is_delivered_and_the_devices_response_is_recorded() {
-    let node = Node::start(World::new(false));
+    let node = Node::start(TwinBackend::new(false));
     let label = id("label-1");
     node.world.put(&label, r#"{"price": 2}"#);
     let dir = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ async fn decoded_struct_is_applied_by_reporting_it_and_a_decode_error_is_a_valid
         currency: Option<String>,
     }
 
-    let node = Node::start(World::new(false));
+    let node = Node::start(TwinBackend::new(false));
     let label = id("label-1");
     node.world.put(&label, r#"{"price": 2}"#);
     let dir = tempfile::tempdir().unwrap();
@@ -70,7 +70,7 @@ async fn decoded_struct_is_applied_by_reporting_it_and_a_decode_error_is_a_valid
 
 #[twin_sim_kernel::test]
 async fn changes_after_a_reconnect_arrive_as_deltas_not_a_snapshot() {
-    let node = Node::start(World::new(false));
+    let node = Node::start(TwinBackend::new(false));
     let label = id("label-1");
     node.world.put(&label, r#"{"price": 1, "old": true}"#);
     let dir = tempfile::tempdir().unwrap();
@@ -93,7 +93,7 @@ async fn changes_after_a_reconnect_arrive_as_deltas_not_a_snapshot() {
 
 #[twin_sim_kernel::test]
 async fn duplicate_method_call_is_answered_once() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let label = id("label-1");
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -116,7 +116,7 @@ async fn duplicate_method_call_is_answered_once() {
 
 #[twin_sim_kernel::test]
 async fn method_handler_that_panics_after_an_await_answers_500() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let label = id("label-1");
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -134,7 +134,7 @@ async fn method_handler_that_panics_after_an_await_answers_500() {
 
 #[twin_sim_kernel::test]
 async fn many_changes_are_received_and_acked_in_batches() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let labels: Vec<_> = (0..600).map(|number| id(&format!("label-{number}"))).collect();
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());

@@ -15,7 +15,7 @@ use twin_testkit::until;
 use twin_visible_skip::skipped;
 
 use crate::crashes::report_at;
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 /// How long a test waits to confirm that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
@@ -80,7 +80,7 @@ async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn full_disk_refuses_reports_keeps_durable_ones_and_recovers() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let disk = FaultyDisk::new();
     let gateway = Gateway::open(offline(options(&node, &disk))).unwrap();
     let label = id("label");
@@ -115,7 +115,7 @@ async fn full_disk_refuses_reports_keeps_durable_ones_and_recovers() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let disk = FaultyDisk::new();
     // With fast acks, messages are durable on the node without being written.
     let gateway = Gateway::open(options(&node, &disk)).unwrap();
@@ -158,7 +158,7 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_blocked_on_a_full_disk_shuts_down_and_reopens() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let disk = FaultyDisk::new();
     let gateway = Gateway::open(brief(offline(options(&node, &disk)))).unwrap();
     gateway.report(&id("label"), &json!({"n": 1})).await.unwrap();
@@ -178,7 +178,7 @@ async fn gateway_blocked_on_a_full_disk_shuts_down_and_reopens() {
 /// A first start fails on a full disk, because the outbox file has no reserved space yet.
 #[twin_sim_kernel::test]
 async fn first_start_on_a_full_disk_fails_with_advice() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let disk = FaultyDisk::new();
     disk.leave_room(Some(0));
     let error = Gateway::open(options(&node, &disk)).unwrap_err().to_string();
@@ -193,7 +193,7 @@ async fn stop(gateway: Gateway) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     for (reports, bytes) in [(0, 0), (1, 10), (7, 200), (400, 200), (700, 4_000)] {
         let disk = FaultyDisk::new();
         let brief = || brief(offline(options(&node, &disk)));
@@ -267,7 +267,7 @@ async fn real_full_disk_refuses_reports_and_recovers() {
         skipped("an outbox on a real full disk: mounting a tmpfs of 3 MB needs root");
         return;
     };
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let state = mounted.0.path().join("state");
     let gateway = Gateway::open(offline(node.options("g1", &state))).unwrap();
     let label = id("label");
@@ -296,7 +296,7 @@ async fn gateway_reopens_on_a_real_disk_filled_by_other_files() {
     let Some(mounted) = Mounted::new("8m") else {
         return skipped("a gateway that opens on a full disk: mounting a tmpfs of 8 MB needs root");
     };
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let (state, others) = (mounted.0.path().join("state"), mounted.0.path().join("others"));
     let gateway = Gateway::open(brief(offline(node.options("g1", &state)))).unwrap();
     let label = id("label");

@@ -8,11 +8,11 @@ use twin_core::refusal::Refusal;
 use twin_gateway::{Availability, AvailabilityState, GatewayHealth, TwinLink};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id};
+use crate::node::{Node, TwinBackend, id};
 
 #[tokio::test]
 async fn heartbeats_carry_backlog_load_link_power_and_signal() {
-    let world = World::new(true);
+    let world = TwinBackend::new(true);
     // This device is not registered, so its messages stay queued.
     let waits = id("waits");
     let waiting = waits.clone();
@@ -63,7 +63,7 @@ async fn heartbeats_carry_backlog_load_link_power_and_signal() {
 
 #[tokio::test]
 async fn awaiting_poll_serves_the_device_and_it_goes_offline_without_a_poll() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let fridge = id("fridge");

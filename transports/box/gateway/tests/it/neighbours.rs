@@ -12,7 +12,7 @@ use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
 use twin_transports::limits::LAN_FRAME_BYTES_MAX;
 
-use crate::node::{Node, World, within};
+use crate::node::{Node, TwinBackend, within};
 
 /// Returns options for gateway `g2` that point at `node`, and writes a `neighbours.json` that names `neighbour` as the
 /// last proxy.
@@ -56,7 +56,7 @@ async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
 
 #[twin_sim_kernel::test]
 async fn relayed_handshake_continues_while_direct_node_discovery_is_retried() {
-    let active = Node::start(World::new(true));
+    let active = Node::start(TwinBackend::new(true));
     let standby = active.standby();
     let (neighbour, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let gateway = open(&standby, &neighbour, dir.path());
@@ -79,7 +79,7 @@ async fn relayed_handshake_continues_while_direct_node_discovery_is_retried() {
 
 #[twin_sim_kernel::test]
 async fn gateway_listed_as_its_own_neighbour_does_not_use_itself_as_a_relay() {
-    let standby = Node::start(World::new(true)).standby();
+    let standby = Node::start(TwinBackend::new(true)).standby();
     let (itself, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let _gateway = open(&standby, &itself, dir.path());
     let (stream, _) = within("a question", itself.accept()).await.unwrap();
@@ -90,7 +90,7 @@ async fn gateway_listed_as_its_own_neighbour_does_not_use_itself_as_a_relay() {
 
 #[twin_sim_kernel::test]
 async fn refusal_through_a_neighbour_appears_in_the_status() {
-    let active = Node::start(World::new(true));
+    let active = Node::start(TwinBackend::new(true));
     let standby = active.standby();
     let (neighbour, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let mut options = options(&standby, &neighbour, dir.path());

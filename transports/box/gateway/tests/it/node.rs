@@ -58,14 +58,14 @@ struct State {
 }
 
 /// The twins' state, which survives restarts of the server.
-pub struct World {
+pub struct TwinBackend {
     state: Mutex<State>,
     pub enrolment_open: bool,
     secret: GatewaySecret,
     session: AtomicU64,
 }
 
-impl World {
+impl TwinBackend {
     pub fn new(enrolment_open: bool) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
@@ -222,7 +222,7 @@ pub fn gateway_id(name: &str) -> GatewayId {
     GatewayId { site: SiteId::default_site(), name: GatewayName::new(name).unwrap() }
 }
 
-impl SessionBackend for World {
+impl SessionBackend for TwinBackend {
     async fn credential(&self, _: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
         let (key, now) = (GatewayKey::Secret(self.secret.public_key()), WallTime::default());
         Ok(Some(GatewayCredential { product_key: "pk".into(), key, previous_key: None, now }))
@@ -276,27 +276,27 @@ impl SessionBackend for World {
     }
 }
 
-/// A gateway server backed by a `World`.
+/// A gateway server backed by a `TwinBackend`.
 pub struct Node {
-    pub world: Arc<World>,
+    pub world: Arc<TwinBackend>,
     handle: ServerHandle,
     certificates: NodeCertificates,
     dir: Arc<tempfile::TempDir>,
 }
 
 impl Node {
-    pub fn start(world: Arc<World>) -> Self {
+    pub fn start(world: Arc<TwinBackend>) -> Self {
         Self::start_asking(world, HEARTBEAT_INTERVAL)
     }
 
     /// Starts a node that asks for heartbeats at this interval.
-    pub fn start_asking(world: Arc<World>, heartbeat_interval: Duration) -> Self {
+    pub fn start_asking(world: Arc<TwinBackend>, heartbeat_interval: Duration) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
         Self::start_in(world, dir, free_local(), heartbeat_interval)
     }
 
     fn start_in(
-        world: Arc<World>,
+        world: Arc<TwinBackend>,
         dir: Arc<tempfile::TempDir>,
         addr: SocketAddr,
         heartbeat_interval: Duration,
@@ -361,7 +361,7 @@ impl Node {
 
 /// A stopped node, which can be restarted on the same address.
 pub struct Stopped {
-    world: Arc<World>,
+    world: Arc<TwinBackend>,
     dir: Arc<tempfile::TempDir>,
     addr: SocketAddr,
 }

@@ -9,7 +9,7 @@ use twin_core::numbers::OwnerOrder;
 use twin_gateway::{Gateway, OpenError};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 use crate::silence::path_to;
 
 /// A socket that receives packets and never responds.
@@ -28,7 +28,7 @@ fn open(node: &Node, gateway: &str, dir: &Path, nodes: &[SocketAddr]) -> Gateway
 
 #[twin_sim_kernel::test]
 async fn the_active_node_is_found_behind_a_silent_address_and_a_standby() {
-    let active = Node::start(World::new(true));
+    let active = Node::start(TwinBackend::new(true));
     let standby = active.standby();
     let (_socket, silent) = silent().await;
     let dir = tempfile::tempdir().unwrap();
@@ -39,7 +39,7 @@ async fn the_active_node_is_found_behind_a_silent_address_and_a_standby() {
 
 #[twin_sim_kernel::test]
 async fn gateways_follow_repeated_changes_of_the_active_node() {
-    let first = Node::start(World::new(true));
+    let first = Node::start(TwinBackend::new(true));
     let (second, third) = (first.standby(), first.standby());
     let (_socket, silent) = silent().await;
     let addresses = [first.addr(), silent, second.addr(), third.addr()];
@@ -65,7 +65,7 @@ async fn gateways_follow_repeated_changes_of_the_active_node() {
 
 #[twin_sim_kernel::test]
 async fn status_lists_each_nodes_outcome_until_one_becomes_active() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     node.serve_gateways(false);
     let standby = node.standby();
     let (_socket, silent) = silent().await;
@@ -87,7 +87,7 @@ async fn status_lists_each_nodes_outcome_until_one_becomes_active() {
 
 #[twin_sim_kernel::test]
 async fn gateway_fails_over_from_a_silent_node() {
-    let first = Node::start(World::new(true));
+    let first = Node::start(TwinBackend::new(true));
     let second = first.standby();
     let (path, network) = path_to(first.addr()).await;
     let dir = tempfile::tempdir().unwrap();
@@ -105,7 +105,7 @@ async fn gateway_fails_over_from_a_silent_node() {
 
 #[twin_sim_kernel::test]
 async fn gateway_follows_a_redirect_to_an_unknown_node() {
-    let first = Node::start(World::new(true));
+    let first = Node::start(TwinBackend::new(true));
     let second = first.standby();
     let dir = tempfile::tempdir().unwrap();
     let gateway = first.gateway("g1", dir.path());
@@ -119,7 +119,7 @@ async fn gateway_follows_a_redirect_to_an_unknown_node() {
 
 #[twin_sim_kernel::test]
 async fn gateway_learns_the_other_nodes_and_remembers_them_across_a_restart() {
-    let first = Node::start(World::new(true));
+    let first = Node::start(TwinBackend::new(true));
     let second = first.standby();
     first.world.tell_nodes(&[&first, &second]);
     let dir = tempfile::tempdir().unwrap();
@@ -138,7 +138,7 @@ async fn gateway_learns_the_other_nodes_and_remembers_them_across_a_restart() {
 
 #[twin_sim_kernel::test]
 async fn gateway_rejects_an_older_lineage_even_after_a_restart() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let owner = |lineage| OwnerOrder { site_epoch: lineage, lineage, term: 1 };
     node.world.owned_by(owner(2));
     let dir = tempfile::tempdir().unwrap();
@@ -158,7 +158,7 @@ async fn gateway_rejects_an_older_lineage_even_after_a_restart() {
 fn invalid_node_list_is_refused_with_the_cause() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _inside = runtime.enter();
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());
     options.node = "n1:8443,n2".into();

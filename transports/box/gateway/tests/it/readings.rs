@@ -13,7 +13,7 @@ use twin_core::value::Value;
 use twin_gateway::{Gateway, GetError};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 async fn connected(node: &Node, dir: &std::path::Path) -> Gateway {
     let gateway = node.gateway("g1", dir);
@@ -23,7 +23,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> Gateway {
 
 #[twin_sim_kernel::test]
 async fn view_has_reported_desired_and_convergence() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
     let label = id("label-1");
@@ -43,7 +43,7 @@ async fn view_has_reported_desired_and_convergence() {
 
 #[twin_sim_kernel::test]
 async fn read_all_returns_each_view_or_refusal_in_order() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
     // Read more twins than fit in one chunk of `read_all`, or in one frame.
@@ -65,7 +65,7 @@ async fn read_all_returns_each_view_or_refusal_in_order() {
 
 #[twin_sim_kernel::test]
 async fn concurrent_reads_each_get_their_own_result() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
     let twins: Vec<TwinId> = (0..300).map(|n| id(&format!("d{n}"))).collect();
@@ -85,7 +85,7 @@ async fn concurrent_reads_each_get_their_own_result() {
 
 #[twin_sim_kernel::test]
 async fn temporarily_refused_read_is_retried_across_sessions() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
     node.world.put(&id("d"), r#"{"n": 1}"#);
@@ -111,7 +111,7 @@ async fn temporarily_refused_read_is_retried_across_sessions() {
 
 #[twin_sim_kernel::test]
 async fn pending_read_fails_on_shutdown() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
     let asked = Arc::new(AtomicU64::new(0));

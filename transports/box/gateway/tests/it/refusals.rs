@@ -9,7 +9,7 @@ use twin_core::refusal::{Refusal, RuleViolation};
 use twin_gateway::{NotAcked, TwinLink};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 fn rule() -> Refusal {
     Refusal::Rule(RuleViolation { code: "test".into(), pointer: "/reported".into(), message: "no".into(), limit: None })
@@ -17,7 +17,7 @@ fn rule() -> Refusal {
 
 #[twin_sim_kernel::test]
 async fn permanently_refused_message_becomes_a_dead_letter_and_later_ones_succeed() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let label = id("label-1");
@@ -46,7 +46,7 @@ async fn permanently_refused_message_becomes_a_dead_letter_and_later_ones_succee
 
 #[twin_sim_kernel::test]
 async fn unregistered_devices_report_stays_queued_without_blocking_another_device() {
-    let node = Node::start(World::new(false));
+    let node = Node::start(TwinBackend::new(false));
     let (known, unknown) = (id("known"), id("unknown"));
     node.world.put(&known, "{}");
     let dir = tempfile::tempdir().unwrap();
@@ -62,7 +62,7 @@ async fn unregistered_devices_report_stays_queued_without_blocking_another_devic
 
 #[twin_sim_kernel::test]
 async fn busy_refusal_delays_only_its_device_and_keeps_the_order() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let (slow, quick) = (id("slow"), id("quick"));
@@ -84,7 +84,7 @@ async fn busy_refusal_delays_only_its_device_and_keeps_the_order() {
 
 #[twin_sim_kernel::test]
 async fn old_gateways_late_report_is_superseded_after_roaming() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let (dir_a, dir_b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (a, b) = (node.gateway("a", dir_a.path()), node.gateway("b", dir_b.path()));
     let label = id("label-1");
@@ -115,7 +115,7 @@ async fn old_gateways_late_report_is_superseded_after_roaming() {
 
 #[twin_sim_kernel::test]
 async fn numbers_missing_on_the_node_are_declared_lost_and_block_nothing() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let label = id("label-1");
@@ -141,7 +141,7 @@ async fn numbers_missing_on_the_node_are_declared_lost_and_block_nothing() {
 
 #[twin_sim_kernel::test]
 async fn reused_device_index_inherits_neither_id_nor_receipts() {
-    let node = Node::start(World::new(false));
+    let node = Node::start(TwinBackend::new(false));
     let (typo, fridge) = (id("typo"), id("fridge"));
     node.world.put(&fridge, "{}");
     let dir = tempfile::tempdir().unwrap();

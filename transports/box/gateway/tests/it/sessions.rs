@@ -8,11 +8,11 @@ use twin_core::json::to_compact;
 use twin_gateway::{Gateway, GetError, Options, Report, TwinLink};
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 #[twin_sim_kernel::test]
 async fn report_is_acked_and_appears_in_the_twin() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let label = id("label-1");
@@ -29,7 +29,7 @@ async fn report_is_acked_and_appears_in_the_twin() {
 
 #[twin_sim_kernel::test]
 async fn reports_made_offline_are_sent_after_connecting() {
-    let world = World::new(true);
+    let world = TwinBackend::new(true);
     let stopped = {
         let node = Node::start(world.clone());
         let dir = tempfile::tempdir().unwrap();
@@ -53,7 +53,7 @@ async fn reports_made_offline_are_sent_after_connecting() {
 
 #[twin_sim_kernel::test]
 async fn disconnects_lose_and_duplicate_nothing() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let twins: Vec<_> = (0..5).map(|n| id(&format!("d{n}"))).collect();
@@ -78,7 +78,7 @@ async fn disconnects_lose_and_duplicate_nothing() {
 
 #[twin_sim_kernel::test]
 async fn restarted_gateway_sends_the_previous_runs_backlog_before_new_reports() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("label-1");
     let gateway = node.gateway("g1", dir.path());
@@ -107,7 +107,7 @@ async fn restarted_gateway_sends_the_previous_runs_backlog_before_new_reports() 
 
 #[twin_sim_kernel::test]
 async fn events_need_no_attach_and_keep_their_order() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     node.world.put(&id("door"), "{}");
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -125,7 +125,7 @@ async fn events_need_no_attach_and_keep_their_order() {
 
 #[twin_sim_kernel::test]
 async fn wrong_credentials_show_in_the_status_and_reports_stay_queued() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());
     options.credentials.product_key = "other".into();
@@ -144,7 +144,7 @@ async fn wrong_credentials_show_in_the_status_and_reports_stay_queued() {
 #[twin_sim_kernel::test]
 async fn gateway_sends_a_final_heartbeat_on_shutdown() {
     // The first heartbeat is sent when the session opens. The next is not due until long after this test ends.
-    let node = Node::start_asking(World::new(true), Duration::from_secs(60));
+    let node = Node::start_asking(TwinBackend::new(true), Duration::from_secs(60));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     until("the first heartbeat", || node.world.heartbeat().is_some()).await;
@@ -158,7 +158,7 @@ async fn gateway_sends_a_final_heartbeat_on_shutdown() {
 
 #[twin_sim_kernel::test]
 async fn untrusted_node_certificate_shows_in_the_status() {
-    let (node, other) = (Node::start(World::new(true)), Node::start(World::new(true)));
+    let (node, other) = (Node::start(TwinBackend::new(true)), Node::start(TwinBackend::new(true)));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());
     options.credentials.ca = other.credentials("g1").ca;

@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 use twin_gateway::Gateway;
 use twin_testkit::until;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 /// Controls which UDP flows are forwarded. A flow is identified by the gateway's source address.
 #[derive(Default)]
@@ -78,7 +78,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> (Gateway, Arc<Mutex<Ne
 
 #[twin_sim_kernel::test]
 async fn dead_path_is_replaced_by_a_new_connection() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
     {
@@ -92,7 +92,7 @@ async fn dead_path_is_replaced_by_a_new_connection() {
 
 #[twin_sim_kernel::test]
 async fn network_hiccup_does_not_end_the_session() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
     let session = gateway.status().session;
@@ -118,7 +118,7 @@ async fn network_hiccup_does_not_end_the_session() {
 
 #[twin_sim_kernel::test]
 async fn read_on_a_dead_path_is_retried_on_the_new_connection() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
     {

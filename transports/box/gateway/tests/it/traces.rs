@@ -6,7 +6,7 @@ use serde_json::json;
 use twin_core::trace::{self, SpanExport, SpanKind, TraceContext, Tracer};
 use twin_gateway::Gateway;
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 static CONTINUED: OnceLock<TraceContext> = OnceLock::new();
 
@@ -28,7 +28,7 @@ impl Tracer for RecordingTracer {
 async fn traceparent_of_trace_batch_reaches_the_node() {
     const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     trace::install(Box::new(RecordingTracer));
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());
     options.trace_batch = Some(Arc::new(|_| Some(TRACEPARENT.to_owned())));

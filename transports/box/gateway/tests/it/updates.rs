@@ -6,11 +6,11 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_gateway::{Gateway, NotAcked, Report, Update};
 
-use crate::node::{Node, World, id, within};
+use crate::node::{Node, TwinBackend, id, within};
 
 #[twin_sim_kernel::test]
 async fn prepared_properties_set_and_remove_values() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let property = |pointer: &str| gateway.property(pointer).unwrap();
@@ -39,7 +39,7 @@ async fn prepared_properties_set_and_remove_values() {
 
 #[twin_sim_kernel::test]
 async fn update_that_violates_a_rule_fails_and_changes_nothing() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (gateway, other) = (node.gateway("g1", dir.path()), node.gateway("g2", other.path()));
     let price = gateway.property("/price").unwrap();
@@ -60,7 +60,7 @@ async fn update_that_violates_a_rule_fails_and_changes_nothing() {
 
 #[twin_sim_kernel::test]
 async fn paths_beyond_the_dictionary_limit_are_delivered_even_after_a_restart() {
-    let world = World::new(true);
+    let world = TwinBackend::new(true);
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
     let document = |device: usize, round: usize| {
@@ -95,7 +95,7 @@ async fn paths_beyond_the_dictionary_limit_are_delivered_even_after_a_restart() 
 
 #[twin_sim_kernel::test]
 async fn batch_receipt_waits_for_all_reports_and_returns_a_refusal() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let refused = id("d3");
@@ -118,7 +118,7 @@ async fn batch_receipt_waits_for_all_reports_and_returns_a_refusal() {
 
 #[twin_sim_kernel::test]
 async fn empty_batch_completes_immediately() {
-    let node = Node::start(World::new(true));
+    let node = Node::start(TwinBackend::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let none = within("nothing", gateway.report_all(Vec::new())).await.unwrap();

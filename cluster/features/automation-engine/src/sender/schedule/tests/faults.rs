@@ -1,6 +1,6 @@
 //! Tests with unreachable receivers, wrong configurations and bad items.
 
-use super::world::{HANG, OK, World, failing_bad, items};
+use super::world::{HANG, OK, SinkModel, failing_bad, items};
 
 const HOUR_S: u64 = 3600;
 
@@ -9,7 +9,7 @@ fn one_sites_failing_item_delays_no_other_site() {
     for batch_max in [1, 64] {
         for response in [HANG, (400, None), (404, None), (500, None), (503, None), (503, Some(120)), (429, None)] {
             for age_s in [0, 1, 20, HOUR_S] {
-                let mut world = World::new(batch_max, failing_bad(response));
+                let mut world = SinkModel::new(batch_max, failing_bad(response));
                 world.add("c", 1, "");
                 world.run(1);
                 world.add("a", 30, "bad");
@@ -28,7 +28,7 @@ fn one_sites_failing_item_delays_no_other_site() {
 #[test]
 fn an_item_is_given_up_after_a_day_of_others_succeeding() {
     for batch_max in [1, 64] {
-        let mut world = World::new(batch_max, failing_bad((500, None)));
+        let mut world = SinkModel::new(batch_max, failing_bad((500, None)));
         for (count, text) in [(5, ""), (1, "bad"), (5, "")] {
             world.add("a", count, text);
         }
@@ -50,7 +50,7 @@ fn an_item_is_given_up_after_a_day_of_others_succeeding() {
 
 #[test]
 fn an_outage_does_not_count_towards_giving_up() {
-    let mut world = World::new(1, failing_bad((500, None)));
+    let mut world = SinkModel::new(1, failing_bad((500, None)));
     world.add("a", 1, "bad");
     world.run(1);
     world.delay_of("b", "");
@@ -69,7 +69,7 @@ fn a_dead_or_misconfigured_receiver_gets_few_probes_and_nothing_is_lost() {
     for batch_max in [1, 64] {
         for response in [HANG, (400, None), (401, None), (429, None), (500, None), (503, None)] {
             for sites in [1, 200] {
-                let mut world = World::new(batch_max, move |_, _| response);
+                let mut world = SinkModel::new(batch_max, move |_, _| response);
                 for site in 0..sites {
                     world.add(&format!("s{site}"), 20, "");
                 }
@@ -94,7 +94,7 @@ fn a_dead_or_misconfigured_receiver_gets_few_probes_and_nothing_is_lost() {
 
 #[test]
 fn an_item_that_needs_no_request_is_no_evidence() {
-    let mut world = World::new(1, |_, _| (400, None));
+    let mut world = SinkModel::new(1, |_, _| (400, None));
     world.add("a", 3, "");
     for site in ["a", "b"] {
         world.add(site, 1, "notice");
@@ -105,7 +105,7 @@ fn an_item_that_needs_no_request_is_no_evidence() {
 
 #[test]
 fn a_deleted_sites_failing_item_is_given_up_soon() {
-    let mut world = World::new(1, failing_bad((500, None)));
+    let mut world = SinkModel::new(1, failing_bad((500, None)));
     world.add("default", 1, "adopted bad");
     for _ in 0..5 {
         world.delay_of("b", "");
@@ -116,7 +116,7 @@ fn a_deleted_sites_failing_item_is_given_up_soon() {
 #[test]
 fn an_operator_ends_the_pause() {
     for response in [(500, None), (429, Some(300))] {
-        let mut world = World::new(1, move |_, _| response);
+        let mut world = SinkModel::new(1, move |_, _| response);
         world.add("a", 3, "");
         world.run(HOUR_S + 10);
         world.receiver = Box::new(|_, _| OK);
@@ -132,7 +132,7 @@ fn an_operator_ends_the_pause() {
 fn a_configuration_that_breaks_in_the_middle_of_a_backlog_drops_nothing() {
     for good in 0..30 {
         let mut requests = 0;
-        let mut world = World::new(1, move |now_s, _| {
+        let mut world = SinkModel::new(1, move |now_s, _| {
             requests += 1;
             if requests <= good || now_s > 100.0 { OK } else { (400, None) }
         });
@@ -150,7 +150,7 @@ fn a_configuration_that_breaks_in_the_middle_of_a_backlog_drops_nothing() {
 fn only_rejected_items_are_dropped_and_the_others_keep_their_order() {
     for batch_max in [1, 64] {
         for bad in [1, 2, 5] {
-            let mut world = World::new(batch_max, failing_bad((400, None)));
+            let mut world = SinkModel::new(batch_max, failing_bad((400, None)));
             for (count, text) in [(7, ""), (bad, "bad"), (7, "")] {
                 world.add("a", count, text);
             }
@@ -166,7 +166,7 @@ fn only_rejected_items_are_dropped_and_the_others_keep_their_order() {
 #[test]
 fn a_sites_last_item_is_dropped_once_anything_else_is_accepted() {
     for site in ["a", "b"] {
-        let mut world = World::new(1, failing_bad((400, None)));
+        let mut world = SinkModel::new(1, failing_bad((400, None)));
         world.add("a", 1, "bad");
         world.run(HOUR_S);
         assert!(world.dropped.is_empty());
@@ -177,7 +177,7 @@ fn a_sites_last_item_is_dropped_once_anything_else_is_accepted() {
 
 #[test]
 fn a_long_run_of_bad_items_does_not_block_its_site() {
-    let mut world = World::new(1, failing_bad((400, None)));
+    let mut world = SinkModel::new(1, failing_bad((400, None)));
     world.add("a", 500, "bad");
     world.add("a", 1, "");
     world.run(120);
@@ -187,7 +187,7 @@ fn a_long_run_of_bad_items_does_not_block_its_site() {
 #[test]
 fn a_receiver_that_rejects_gap_messages_gets_everything_else() {
     let mut world =
-        World::new(1, |_, item| if item.contains("bad") || item.contains("gap") { (400, None) } else { OK });
+        SinkModel::new(1, |_, item| if item.contains("bad") || item.contains("gap") { (400, None) } else { OK });
     world.add("a", 1, "bad");
     world.add("a", 5, "");
     world.run(10);
@@ -199,7 +199,7 @@ fn a_receiver_that_rejects_gap_messages_gets_everything_else() {
 fn a_witness_that_overtook_a_good_item_is_repeated_after_it() {
     let mut requests = 0;
     // The receiver rejects the first request, and the first retry of the same item.
-    let mut world = World::new(1, move |_, _| {
+    let mut world = SinkModel::new(1, move |_, _| {
         requests += 1;
         if requests == 1 || requests == 3 { (400, None) } else { OK }
     });

@@ -1,6 +1,6 @@
 //! Tests of rate limits, and of fairness between sites.
 
-use super::world::{OK, World, items, limited};
+use super::world::{OK, SinkModel, items, limited};
 
 #[test]
 fn a_limited_receiver_gets_four_fifths_of_its_rate_in_each_sites_order() {
@@ -9,7 +9,7 @@ fn a_limited_receiver_gets_four_fifths_of_its_rate_in_each_sites_order() {
         for burst in [1.0, 3.0, 20.0] {
             for refusal in [(429, Some(1)), (429, None), (503, Some(1)), (503, None)] {
                 for sites in [1, 20] {
-                    let mut world = World::new(1, limited(per_second, burst, refusal));
+                    let mut world = SinkModel::new(1, limited(per_second, burst, refusal));
                     let possible = per_second * 300.0 + burst;
                     for site in 0..sites {
                         world.add(&format!("s{site}"), possible as usize / sites + 1, "");
@@ -32,7 +32,7 @@ fn a_limited_receiver_gets_four_fifths_of_its_rate_in_each_sites_order() {
 #[test]
 fn a_fixed_window_is_used_up_and_its_retry_after_is_obeyed() {
     let mut counts = [0; 11];
-    let mut world = World::new(1, move |now_s, _| {
+    let mut world = SinkModel::new(1, move |now_s, _| {
         let count = &mut counts[now_s as usize / 60];
         *count += 1;
         assert!(*count <= 31, "a request within the pause");
@@ -45,7 +45,7 @@ fn a_fixed_window_is_used_up_and_its_retry_after_is_obeyed() {
 
 #[test]
 fn sites_take_turns_and_a_critical_alarm_goes_first() {
-    let mut world = World::new(1, limited(1.0, 3.0, (429, Some(1))));
+    let mut world = SinkModel::new(1, limited(1.0, 3.0, (429, Some(1))));
     for site in 0..20 {
         world.add(&format!("s{site:02}"), 10, "");
     }
@@ -62,7 +62,7 @@ fn sites_take_turns_and_a_critical_alarm_goes_first() {
 #[test]
 fn a_rate_that_others_use_up_is_retried_as_the_receiver_asks() {
     for sites in [1, 50] {
-        let mut world = World::new(1, |now_s, _| if now_s < 600.0 { (429, Some(1)) } else { OK });
+        let mut world = SinkModel::new(1, |now_s, _| if now_s < 600.0 { (429, Some(1)) } else { OK });
         for site in 0..sites {
             world.add(&format!("s{site}"), 1, "");
         }
@@ -75,7 +75,7 @@ fn a_rate_that_others_use_up_is_retried_as_the_receiver_asks() {
 
 #[test]
 fn the_pace_recovers_when_a_limit_is_lifted() {
-    let mut world = World::new(1, limited(2.0, 1.0, (429, Some(1))));
+    let mut world = SinkModel::new(1, limited(2.0, 1.0, (429, Some(1))));
     world.add("a", 5000, "");
     world.run(60);
     world.receiver = Box::new(|_, _| OK);
@@ -86,7 +86,7 @@ fn the_pace_recovers_when_a_limit_is_lifted() {
 #[test]
 fn sporadic_503s_do_not_slow_a_sink_down_ever_further() {
     let mut requests = 0_u64;
-    let mut world = World::new(1, move |_, _| {
+    let mut world = SinkModel::new(1, move |_, _| {
         requests += 1;
         if requests.is_multiple_of(4) { (503, None) } else { OK }
     });
@@ -97,7 +97,7 @@ fn sporadic_503s_do_not_slow_a_sink_down_ever_further() {
 
 #[test]
 fn sites_with_few_items_share_a_request() {
-    let mut world = World::new(64, |_, _| OK);
+    let mut world = SinkModel::new(64, |_, _| OK);
     for site in 0..40 {
         world.add(&format!("s{site}"), 2, "");
     }

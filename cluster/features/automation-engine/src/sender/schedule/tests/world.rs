@@ -27,7 +27,7 @@ struct Flight {
     deliveries: Vec<(SiteId, u64)>,
 }
 
-pub(super) struct World {
+pub(super) struct SinkModel {
     pub(super) schedule: Schedule,
     pub(super) receiver: Receiver,
     now: Duration,
@@ -39,7 +39,7 @@ pub(super) struct World {
     pub(super) dropped: Vec<String>,
 }
 
-impl World {
+impl SinkModel {
     pub(super) fn new(batch_max: usize, receiver: impl FnMut(f64, &str) -> Response + 'static) -> Self {
         Self {
             schedule: Schedule::new(batch_max),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 
-use super::script::{CAP_BYTES, World, run};
+use super::script::{CAP_BYTES, Scenario, run};
 use crate::core::tests::harness::Bench;
 
 /// The second power cut happens within this many disk calls, since opening the outbox makes only a few calls.
@@ -38,7 +38,7 @@ fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool
     disk.power_on();
 
     let bench = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true).unwrap_or_else(|error| panic!("{when}: {error}"));
-    let mut world = World::again(bench, node, witness);
+    let mut world = Scenario::again(bench, node, witness);
     world.witness.verify(&world.bench, &world.node, &when);
     world.goes_on();
     let rows = world.witness.said;

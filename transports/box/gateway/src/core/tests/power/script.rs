@@ -32,7 +32,7 @@ pub(super) const CAP_BYTES: u64 = 6_000;
 pub(super) struct Off;
 
 /// A gateway, its node, and the witness that checks their behaviour.
-pub(super) struct World {
+pub(super) struct Scenario {
     pub(super) bench: Bench,
     pub(super) node: NaiveNode,
     pub(super) witness: Witness,
@@ -59,7 +59,7 @@ pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
     let Ok(bench) = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true) else {
         return (strict(), Witness::default());
     };
-    let mut world = World { bench, node: strict(), witness: Witness::default(), next: 1 };
+    let mut world = Scenario { bench, node: strict(), witness: Witness::default(), next: 1 };
     world.bench.accounts = accounts;
     world.witness.opened(&world.bench.core);
     // A power cut ends the script early. The witness keeps everything recorded until then.
@@ -67,8 +67,8 @@ pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
     (world.node, world.witness)
 }
 
-impl World {
-    /// Creates a `World` for a gateway whose outbox was reopened.
+impl Scenario {
+    /// Creates a `Scenario` for a gateway whose outbox was reopened.
     pub(super) fn again(bench: Bench, node: NaiveNode, mut witness: Witness) -> Self {
         witness.opened(&bench.core);
         Self { bench, node, witness, next: 1_000_000 }

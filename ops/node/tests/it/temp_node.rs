@@ -2,19 +2,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
 use twin_core::clock::{Clock, SystemClock};
-use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
-pub use twin_node_harness::client_of;
-use twin_node_harness::start_node;
+use twin_node_harness::{client_of, start_node};
 
 use crate::http::Client;
 
-pub struct World {
+pub struct TempNode {
     pub dir: TempDir,
     pub node: Node,
 }
@@ -25,35 +22,7 @@ pub const NO_TIMEOUT: Duration = Duration::from_hours(24);
 /// A value for `unread_timeout` that is short enough for a test to wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The system's clock, whose monotonic time a test can advance.
-pub struct AheadClock {
-    system: SystemClock,
-    ahead_ms: AtomicU64,
-}
-
-impl Default for AheadClock {
-    fn default() -> Self {
-        Self { system: SystemClock::new(), ahead_ms: AtomicU64::new(0) }
-    }
-}
-
-impl AheadClock {
-    pub fn advance(&self, by: Duration) {
-        self.ahead_ms.fetch_add(by.as_millis() as u64, Ordering::SeqCst);
-    }
-}
-
-impl Clock for AheadClock {
-    fn wall(&self) -> WallTime {
-        self.system.wall()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.system.monotonic() + Duration::from_millis(self.ahead_ms.load(Ordering::SeqCst))
-    }
-}
-
-impl World {
+impl TempNode {
     pub async fn start() -> Self {
         Self::start_with_clock(Arc::new(SystemClock::new())).await
     }
