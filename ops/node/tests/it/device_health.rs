@@ -116,10 +116,8 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         json!([null, 29, "connection refused"])
     );
     assert!(alarm["details"]["devices"][5].as_str().unwrap().starts_with("fridge-"), "{alarm}");
-    let problems =
-        let summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
- summary["sites"][0]["problems"]
-            .take();
+    let mut summary = store.client.wait_for("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    let problems = summary["sites"][0]["problems"].take();
     assert_eq!(
         members(&problems, "message")[1],
         "29 devices are offline because Modbus bus cold is down: connection refused"
