@@ -6,7 +6,7 @@ use super::*;
 
 const OFFICE: &str = "office@chain.example";
 
-impl World {
+impl AlarmModel {
     fn with_step(to: &str) -> Self {
         let policy = policy(&format!(r#"{{"fallback": {{"address": "{OFFICE}"}}, "steps": [{{"to": {to}}}]}}"#));
         Self { policy, ..Self::new() }
@@ -43,21 +43,21 @@ impl World {
 
 #[test]
 fn a_rejected_address_falls_back_at_once_and_is_retried_while_the_alarm_is_open() {
-    let mut world = World { unknown: vec!["manager"], ..World::by_mail() };
+    let mut world = AlarmModel { unknown: vec!["manager"], ..AlarmModel::by_mail() };
     world.raise().until(3000).told(&["0 office@chain.example open"]).undelivered_since(&[]).unknown.clear();
     world.until(3001).told(&["3000 manager open"]);
 }
 
 #[test]
 fn one_accepted_member_suffices_and_a_rejected_one_is_not_notified_of_the_end() {
-    let mut world = World { managers: vec!["anna", "ben"], unknown: vec!["anna"], ..World::by_mail() };
+    let mut world = AlarmModel { managers: vec!["anna", "ben"], unknown: vec!["anna"], ..AlarmModel::by_mail() };
     world.raise().until(30).clear().until(60).told(&["0 ben open", "30 ben cleared"]);
     assert_eq!(world.row, None);
 }
 
 #[test]
 fn a_step_is_undelivered_until_a_corrected_role_accepts_it() {
-    let mut world = World { unknown: vec!["manager", OFFICE], ..World::by_mail() };
+    let mut world = AlarmModel { unknown: vec!["manager", OFFICE], ..AlarmModel::by_mail() };
     world.raise().until(20).told(&[]).undelivered_since(&[0]).managers = vec!["anna"];
     world.until(21).told(&["20 anna open"]).undelivered_since(&[]);
     assert_eq!(world.row.as_ref().unwrap().recipients.len(), 1, "the rejected addresses are still retried");
@@ -69,7 +69,7 @@ fn a_step_is_undelivered_until_a_corrected_role_accepts_it() {
 
 #[test]
 fn no_step_is_undelivered_while_its_alarm_is_muted_acknowledged_or_over() {
-    let mut world = World { is_mail_down: true, ..World::by_mail() };
+    let mut world = AlarmModel { is_mail_down: true, ..AlarmModel::by_mail() };
     world.raise().until(10).undelivered_since(&[0]).is_muted = true;
     world.until(20).undelivered_since(&[]).is_muted = false;
     world.until(30).undelivered_since(&[20]).acknowledge().until(40).undelivered_since(&[]);
@@ -78,12 +78,12 @@ fn no_step_is_undelivered_while_its_alarm_is_muted_acknowledged_or_over() {
 
 #[test]
 fn a_silent_sink_falls_back_after_five_minutes_and_a_paused_or_deleted_one_at_once() {
-    let mut world = World { is_sink_down: true, ..World::by_sink() };
+    let mut world = AlarmModel { is_sink_down: true, ..AlarmModel::by_sink() };
     world.raise().until(5).told(&[]).undelivered_since(&[0]);
     world.until(60).told(&["5 office@chain.example open"]).undelivered_since(&[]).is_sink_down = false;
     world.until(61).told(&["60 sink opened"]);
     for sink in [Some((7, true)), None] {
-        let mut world = World { is_sink_down: true, ..World::by_sink() };
+        let mut world = AlarmModel { is_sink_down: true, ..AlarmModel::by_sink() };
         world.raise().until(1).sink = sink;
         world.until(2).told(&["1 office@chain.example open"]);
     }
@@ -91,7 +91,7 @@ fn a_silent_sink_falls_back_after_five_minutes_and_a_paused_or_deleted_one_at_on
 
 #[test]
 fn a_sink_that_replaces_another_is_notified() {
-    let mut world = World::by_sink();
+    let mut world = AlarmModel::by_sink();
     world.raise().until(10).told(&["0 sink opened"]).sink = None;
     world.until(20).told(&[]).sink = Some((8, false));
     world.until(21).told(&["20 sink opened"]);
@@ -99,7 +99,7 @@ fn a_sink_that_replaces_another_is_notified() {
 
 #[test]
 fn a_dropped_message_falls_back_and_is_queued_again() {
-    let mut world = World { is_sink_down: true, ..World::by_sink() };
+    let mut world = AlarmModel { is_sink_down: true, ..AlarmModel::by_sink() };
     world.raise().until(1).queue.clear();
     world.progress = QueueProgress { first: 2, last_dropped: 1 };
     world.is_sink_down = false;
@@ -108,7 +108,7 @@ fn a_dropped_message_falls_back_and_is_queued_again() {
 
 #[test]
 fn an_alarm_that_ends_undelivered_still_falls_back() {
-    let mut world = World { unknown: vec!["manager"], ..World::by_mail() };
+    let mut world = AlarmModel { unknown: vec!["manager"], ..AlarmModel::by_mail() };
     world.raise().clear().until(60).told(&["0 office@chain.example cleared"]);
     assert_eq!(world.row, None);
     world.policy = policy(r#"{"fallback": {"sink": "on-call"}, "steps": [{"to": {"role": "manager"}}]}"#);
@@ -117,12 +117,12 @@ fn an_alarm_that_ends_undelivered_still_falls_back() {
 
 #[test]
 fn steps_without_receipts_count_as_accepted_unless_they_are_still_queued() {
-    for new in [World::by_mail, World::by_sink] {
+    for new in [AlarmModel::by_mail, AlarmModel::by_sink] {
         let mut world = new();
         world.raise().until(1).log.clear();
         world.store_without_receipts().until(60).told(&[]).undelivered_since(&[]);
 
-        let mut world = World { is_mail_down: true, is_sink_down: true, ..new() };
+        let mut world = AlarmModel { is_mail_down: true, is_sink_down: true, ..new() };
         world.raise().until(1).store_without_receipts().until(60).undelivered_since(&[1]);
     }
 }
