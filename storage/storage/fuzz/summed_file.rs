@@ -1,5 +1,6 @@
 //! Fuzzes the file with page checksums, laid out as in `storage/summed-file/src/place.rs`.
 
+use std::io;
 use std::ops::Range;
 
 use twin_storage::redb::StorageBackend as _;
@@ -90,7 +91,7 @@ fn is_read(file: &ChecksummedFile, content: &[u8], page: usize) -> bool {
         _ => (seen_at(page), page * PAGE_BYTES..(page + 1) * PAGE_BYTES),
     };
     let mut found = vec![0; lies.len()];
-    match file.read(at, &mut found) {
+    match file.read(at, &mut found).map_err(io::Error::from) {
         Ok(()) => assert!(found == content[lies], "page {page} is another"),
         Err(error) => {
             assert!(ChecksumMismatch::is_in(&error), "memory is always readable: {error}");

@@ -5,15 +5,14 @@
 //! keeps a node from starting meanwhile.
 //!
 //! redb's built-in compaction is not run on the original file. It commits in one phase, which is not crash-safe with
-//! [page checksums](twin_summed_file), and it moves pages without merging the pages that deletions have left nearly
-//! empty.
+//! [page checksums](twin_summed_file).
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use redb::{
-    Database, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, StorageBackend, TableDefinition,
-    TableError, TableHandle as _, Value,
+    CompactionMode, Database, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, StorageBackend,
+    TableDefinition, TableError, TableHandle as _, Value,
 };
 use twin_summed_file::ChecksummedFile;
 
@@ -142,7 +141,7 @@ fn copy_state(source: &Database, target: Box<dyn StorageBackend>) -> Result<(), 
     }
     // The copy's file grew by doubling its size. Compacting truncates the unused tail, and ends with a durable
     // two-phase commit.
-    copy.compact()?;
+    copy.compact(CompactionMode::Balanced)?;
     Ok(())
 }
 
@@ -155,7 +154,7 @@ fn copy_table<K: Key + 'static, V: Value + 'static>(
 ) -> Result<bool, redb::Error> {
     let definition = TableDefinition::<K, V>::new(name);
     let source = match read.open_table(definition) {
-        Err(TableError::TableTypeMismatch { .. }) => return Ok(false),
+        Err(TableError::TableTypeMismatch(_)) => return Ok(false),
         opened => opened?,
     };
 

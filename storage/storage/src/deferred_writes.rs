@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::limits::{STATE_PAGE_BYTES, STEADY_WRITE_BYTES};
 
@@ -76,11 +76,11 @@ const fn is_header(offset: u64) -> bool {
 }
 
 impl StorageBackend for DeferringFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         // Look up held pages before reading the file: a page leaves the map only after it is in the file.
         let held: Vec<(u64, Arc<[u8]>)> = (self.held.read().iter())
             .flat_map(|held| held.range(offset..offset + out.len() as u64))
@@ -93,17 +93,17 @@ impl StorageBackend for DeferringFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.write_held()?;
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.write_held()?;
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if let Some(held) = self.held.write().as_mut().filter(|_| !is_header(offset)) {
             let offsets = (offset..).step_by(STATE_PAGE_BYTES as usize);
             held.extend(offsets.zip(data.chunks(STATE_PAGE_BYTES as usize).map(Arc::from)));
@@ -112,7 +112,7 @@ impl StorageBackend for DeferringFile {
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 

@@ -74,10 +74,7 @@ impl DirectoryDisk {
         // Refuse non-regular files: a pipe would block, and a device has no length, so it would look like an empty
         // file.
         twin_small_file::check_regular(&file)?;
-        FileBackend::new(file).map_err(|error| match error {
-            redb::DatabaseError::Storage(redb::StorageError::Io(error)) => error,
-            other => io::Error::other(other),
-        })
+        Ok(FileBackend::new(file))
     }
 
     fn of(file: DataFileKind, path: &Path, backend: FileBackend) -> io::Result<Box<dyn StorageBackend>> {
@@ -99,15 +96,14 @@ impl DirectoryDisk {
         let locked = match backend.try_lock_range(all.0, all.1) {
             Ok(locked) => locked,
             // The file system does not support locks. Proceed without a lock, as redb does.
-            Err(BackendError::Unsupported) => return backend.set_len(0),
-            Err(BackendError::Io(error)) => return Err(error),
-            Err(other) => return Err(io::Error::other(other)),
+            Err(BackendError::Unsupported) => return Ok(backend.set_len(0)?),
+            Err(error) => return Err(error.into()),
         };
         if !locked || self.path(file).exists() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         backend.set_len(0)?;
-        backend.unlock_range(all.0, all.1).map_err(io::Error::other)
+        Ok(backend.unlock_range(all.0, all.1)?)
     }
 }
 
@@ -162,30 +158,30 @@ impl Drop for AllocatedFile {
 }
 
 impl StorageBackend for AllocatedFile {
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if len > 0 {
             self.allocate(len)?;
         }
         self.backend.set_len(len)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.backend.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backend.read(offset, out)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.backend.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.backend.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.backend.close()
     }
 
@@ -220,7 +216,7 @@ impl Disk for DirectoryDisk {
         let created = options.open(&path)?;
         #[cfg(unix)]
         inherit_owner(&created, &self.path(file))?;
-        Self::of(file, &path, FileBackend::new(created).map_err(io::Error::other)?)
+        Self::of(file, &path, FileBackend::new(created))
     }
 
     fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
@@ -255,7 +251,7 @@ mod tests {
         let path = directory.path().join("journal");
         let lock = |file: &dyn StorageBackend| file.try_lock_range(Bound::Included(0), Bound::Unbounded).unwrap();
         let handle = std::fs::File::create(&path).unwrap();
-        let backend = FileBackend::new(handle.try_clone().unwrap()).unwrap();
+        let backend = FileBackend::new(handle.try_clone().unwrap());
         let journal = DirectoryDisk::of(DataFileKind::Journal, &path, backend).unwrap();
         let next = DirectoryDisk::backend(&path, false).unwrap();
 

@@ -16,7 +16,7 @@ pub(crate) fn add_checksums(disk: &dyn Disk, file: DataFileKind) -> Result<(), O
     let path = disk.path(file);
     let failed = |cause| OpenError::Io { path: path.clone(), cause };
     let plain = disk.open(file).map_err(failed)?;
-    let needed_bytes = plain.len().map_err(failed)?;
+    let needed_bytes = plain.len().map_err(|error| failed(error.into()))?;
     tracing::warn!(path = %path.display(), bytes = needed_bytes, "file has no page checksums yet; rewriting it once to add them");
     match copy(disk, file, &*plain) {
         Err(cause) if is_no_room(&cause) => {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle};
+use redb::{
+    Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError, TableHandle,
+};
 use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch, is_plain};
 use twin_waiting_file::SpaceWaitingFile;
 
@@ -210,7 +212,7 @@ fn check_format(
     let foreign = |cause: String| OpenError::Foreign { path: path.clone(), cause };
     let format = match read.open_table(FORMAT) {
         Ok(table) => table,
-        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch { .. }) => {
+        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch(_)) => {
             return Err(foreign("a redb file without a Twinmesh format marker".to_owned()));
         }
         Err(other) => return Err(damaged(other.into())),

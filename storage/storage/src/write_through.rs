@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::pace::CheckpointPacer;
 use crate::stopwatch::Stopwatch;
@@ -23,7 +23,7 @@ use crate::stopwatch::Stopwatch;
 pub(crate) struct PacedFile<F> {
     inner: Arc<F>,
     /// The background sync that is running, or whose result has not been collected yet.
-    syncing: Mutex<Option<JoinHandle<io::Result<()>>>>,
+    syncing: Mutex<Option<JoinHandle<Result<(), BackendError>>>>,
     /// Bytes written since the last sync.
     unsynced_bytes: AtomicU64,
     pace: Arc<CheckpointPacer>,
@@ -35,7 +35,7 @@ impl<F: StorageBackend> PacedFile<F> {
     }
 
     /// Starts a sync in the background, once the previous one has ended.
-    fn start_sync(&self) -> io::Result<()> {
+    fn start_sync(&self) -> Result<(), BackendError> {
         let mut syncing = self.syncing.lock();
         join(&mut syncing)?;
         self.unsynced_bytes.store(0, Ordering::Relaxed);
@@ -52,31 +52,31 @@ impl<F: StorageBackend> PacedFile<F> {
 ///
 /// **Invariant:** an error of the background sync reaches the writer before a commit ends. This matters because the
 /// kernel reports a failed write to only one sync call.
-fn join(syncing: &mut Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
+fn join(syncing: &mut Option<JoinHandle<Result<(), BackendError>>>) -> Result<(), BackendError> {
     let Some(thread) = syncing.take() else { return Ok(()) };
-    thread.join().unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked")))
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked").into()))
 }
 
 impl<F: StorageBackend> StorageBackend for PacedFile<F> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         join(&mut self.syncing.lock())?;
         self.unsynced_bytes.store(0, Ordering::Relaxed);
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.inner.write(offset, data)?;
         let bytes = data.len() as u64;
         if self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.pace.write_bytes() {
@@ -90,7 +90,7 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         let synced = join(&mut self.syncing.lock());
         self.inner.close().and(synced)
     }
@@ -117,24 +117,28 @@ mod tests {
     }
 
     impl StorageBackend for RecordingFile {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             self.memory.len()
         }
 
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             self.memory.read(offset, out)
         }
 
-        fn set_len(&self, len: u64) -> io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), BackendError> {
             self.memory.set_len(len)
         }
 
-        fn sync_data(&self) -> io::Result<()> {
+        fn sync_data(&self) -> Result<(), BackendError> {
             self.written.store(0, Ordering::Relaxed);
-            if self.fails_once.swap(false, Ordering::Relaxed) { Err(io::Error::other("lost write")) } else { Ok(()) }
+            if self.fails_once.swap(false, Ordering::Relaxed) {
+                Err(io::Error::other("lost write").into())
+            } else {
+                Ok(())
+            }
         }
 
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             let written = self.written.fetch_add(data.len() as u64, Ordering::Relaxed) + data.len() as u64;
             self.most.fetch_max(written, Ordering::Relaxed);
             self.memory.write(offset, data)
@@ -147,7 +151,7 @@ mod tests {
             PacedFile::new(RecordingFile { fails_once: true.into(), ..RecordingFile::default() }, Arc::default());
         file.set_len(HASTY_WRITE_BYTES).unwrap();
         file.write(0, &vec![7; HASTY_WRITE_BYTES as usize]).unwrap();
-        assert_eq!(file.sync_data().unwrap_err().to_string(), "lost write");
+        assert_eq!(io::Error::from(file.sync_data().unwrap_err()).to_string(), "lost write");
     }
 
     #[test]

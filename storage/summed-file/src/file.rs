@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::damage::{ChecksumMismatch, FirstChecksumMismatch, has_pages};
 use crate::place::{
@@ -43,7 +43,7 @@ impl ChecksummedFile {
     /// Opens the file at `path`, for tools that read it directly. No node may have the file open.
     pub fn at(path: &Path) -> io::Result<Self> {
         let file = std::fs::OpenOptions::new().read(true).write(true).open(path)?;
-        Self::new(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+        Self::new(Box::new(FileBackend::new(file)))
     }
 
     /// Returns the shared handle that holds the first checksum mismatch found.
@@ -70,7 +70,7 @@ impl ChecksummedFile {
 
     /// Writes the header and its checksum in a single write, so that neither is persisted without the other.
     fn write_header(&self, header: &[u8]) -> io::Result<()> {
-        self.file.write(HEADER_AT, &[&header_sum(header), header].concat())
+        Ok(self.file.write(HEADER_AT, &[&header_sum(header), header].concat())?)
     }
 
     /// Returns the number of the first page of a byte range, and how many pages the range covers. Fails if the range is
@@ -101,13 +101,13 @@ fn header_sum(header: &[u8]) -> [u8; HEADER_SUM_BYTES] {
 }
 
 impl StorageBackend for ChecksummedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len().map(inner_len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if is_header(offset, out.len()) {
-            return self.read_header(out);
+            return Ok(self.read_header(out)?);
         }
         let (first, count) = Self::pages(offset, out.len())?;
         let mut rest = out;
@@ -119,14 +119,14 @@ impl StorageBackend for ChecksummedFile {
             let sums = self.sums.of(&*self.file, group)?;
             for (at, bytes) in (at..).zip(piece.as_chunks::<{ PAGE_BYTES as usize }>().0) {
                 if crc32fast::hash(bytes) != sums.get(at) {
-                    return Err(self.damaged(|| ChecksumMismatch::of(&*self.file, group, at, &sums)));
+                    return Err(self.damaged(|| ChecksumMismatch::of(&*self.file, group, at, &sums)).into());
                 }
             }
         }
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let is_new = self.file.len()? == 0;
         // Discard the cached checksums of truncated page groups, so that these checksums are not written past the end
         // of the file.
@@ -135,14 +135,14 @@ impl StorageBackend for ChecksummedFile {
         if is_new && len > 0 { self.file.write(0, MAGIC) } else { Ok(()) }
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.sums.write(&*self.file)?;
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if is_header(offset, data.len()) && data.len() >= HEADER_SUMMED_BYTES {
-            return self.write_header(data);
+            return Ok(self.write_header(data)?);
         }
         let (first, count) = Self::pages(offset, data.len())?;
         let mut rest = data;
@@ -159,7 +159,7 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -45,5 +45,5 @@ pub fn copy_plain(plain: &dyn StorageBackend, empty: Box<dyn StorageBackend>) ->
         at += piece.len() as u64;
     }
     summed.sync_data()?;
-    summed.close()
+    Ok(summed.close()?)
 }

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::io;
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// Tracks the free space on a file's disk. Called from the thread that writes.
 pub trait FreeSpace: Debug + Send + Sync + 'static {
@@ -42,13 +42,14 @@ impl<R: FreeSpace> SpaceWaitingFile<R> {
     pub fn set_len_if_it_fits(&self, len: u64) -> io::Result<bool> {
         match self.inner.set_len(len) {
             Err(error) if is_full(&error) => Ok(false),
-            done => done.map(|()| true),
+            done => Ok(done.map(|()| true)?),
         }
     }
 }
 
 /// Returns whether the error is a full disk or an exceeded quota, which may be transient.
-fn is_full(error: &io::Error) -> bool {
+fn is_full(error: &BackendError) -> bool {
+    let BackendError::Io(error) = error else { return false };
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -66,7 +67,7 @@ impl<R: FreeSpace> SpaceWaitingFile<R> {
     /// Retries `attempt` until the disk has space or `FreeSpace::wait` gives up.
     ///
     /// Retrying is safe: a write has an explicit offset, so a partial write is overwritten with the same bytes.
-    fn patiently(&self, attempt: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn patiently(&self, attempt: impl Fn() -> Result<(), BackendError>) -> Result<(), BackendError> {
         loop {
             match attempt() {
                 Err(error) if is_full(&error) && self.room.wait() => {}
@@ -82,16 +83,16 @@ impl<R: FreeSpace> SpaceWaitingFile<R> {
 }
 
 impl<R: FreeSpace> StorageBackend for SpaceWaitingFile<R> {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.check()?;
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.check()?;
         self.patiently(|| self.inner.set_len(len))
     }
@@ -99,12 +100,12 @@ impl<R: FreeSpace> StorageBackend for SpaceWaitingFile<R> {
     /// Never retries: after a failed sync it is unknown which writes reached the disk, and a second sync would not
     /// report the loss. (A full disk causes an error here only on a file system that does not reserve space at write
     /// time; common file systems do reserve it.)
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.check()?;
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check()?;
         let bytes = data.len() as u64;
         self.room.writes(offset, bytes);
@@ -113,7 +114,7 @@ impl<R: FreeSpace> StorageBackend for SpaceWaitingFile<R> {
         Ok(())
     }
 
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn where_nobody_waits_the_error_is_told() {
         let (file, checks, written) = file(false);
-        assert_eq!(file.write(0, &[7; 100]).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(io::Error::from(file.write(0, &[7; 100]).unwrap_err()).kind(), io::ErrorKind::StorageFull);
         assert_eq!((checks.load(Ordering::Relaxed), written.load(Ordering::Relaxed)), (1, 0));
     }
 }

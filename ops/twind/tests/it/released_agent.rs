@@ -14,8 +14,9 @@ use crate::simulator::built;
 
 const BACKLOG: u64 = 20;
 
-/// Runs a store rule with the given `twind` and `twin_agent` binaries, and then upgrades both during an outage.
-fn work_together_and_upgrade(twind: &Path, twin_agent: &Path) {
+/// Runs a store rule with the given `twind` and `twin_agent` binaries, and then upgrades the node during an outage.
+/// Meanwhile each of the `next_agents` in turn takes over from a killed agent that has a backlog.
+fn work_together_and_upgrade(twind: &Path, twin_agent: &Path, next_agents: &[&Path]) {
     let folder = tempfile::tempdir().unwrap();
     let quic = free_local().to_string();
     let start_node = |twind: &Path| Twind::start_program(twind, &folder.path().join("data"), &quic, &[], Stdio::null());
@@ -28,7 +29,7 @@ fn work_together_and_upgrade(twind: &Path, twin_agent: &Path) {
     put("twins/fridge", json!({"site": "store", "desired": {"setpoint": 4}}));
     put("rules/warm", json!({"when": "properties.reported.temperature > 8", "alarm": {}, "run": "store"}));
     std::fs::write(folder.path().join("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
-    let agent = Agent::start(twin_agent, folder.path(), &quic);
+    let mut agent = Agent::start(twin_agent, folder.path(), &quic);
     agent.report(9);
     agent.until_desired(r#""setpoint":4"#);
     let open_alarms = |node: &Twind| node.request("GET", "alarms?twin=fridge", None).1["items"].take();
@@ -37,16 +38,20 @@ fn work_together_and_upgrade(twind: &Path, twin_agent: &Path) {
     let before = until_fridge(&node, |twin| twin["properties"]["reported"]["temperature"] == 10);
 
     node.kill();
-    for temperature in 11..11 + BACKLOG {
-        agent.report(temperature);
+    let mut temperature = 10;
+    for next_agent in next_agents {
+        for _ in 0..BACKLOG {
+            temperature += 1;
+            agent.report(temperature);
+        }
+        drop(agent);
+        agent = Agent::start(next_agent, folder.path(), &quic);
+        agent.until_desired(r#""setpoint":4"#);
     }
-    drop(agent);
-    let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
-    agent.until_desired(r#""setpoint":4"#);
     let node = start_node(program());
-    let after = until_fridge(&node, |twin| twin["properties"]["reported"]["temperature"] == 10 + BACKLOG);
+    let after = until_fridge(&node, |twin| twin["properties"]["reported"]["temperature"] == temperature);
     let version = |twin: &Value| twin["properties"]["reported"]["$version"].as_u64().unwrap();
-    assert_eq!(version(&after), version(&before) + BACKLOG);
+    assert_eq!(version(&after), version(&before) + BACKLOG * next_agents.len() as u64);
     assert_eq!(open_alarms(&node)[0]["name"], "warm");
     agent.report(4);
     wait_for("the alarm clears", || open_alarms(&node), |open| *open == json!([]));
@@ -56,11 +61,19 @@ fn work_together_and_upgrade(twind: &Path, twin_agent: &Path) {
 #[test]
 fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_upgrade() {
     let Some(released) = released_programs() else { return };
-    work_together_and_upgrade(program(), &released.join("twin-agent"));
+    work_together_and_upgrade(program(), &released.join("twin-agent"), &[&built("twin-agent")]);
+}
+
+#[test]
+fn a_released_agent_loses_no_report_after_a_failed_trial_of_this_agent() {
+    let Some(released) = released_programs() else { return };
+    let released_agent = released.join("twin-agent");
+    work_together_and_upgrade(program(), &released_agent, &[&built("twin-agent"), &released_agent]);
 }
 
 #[test]
 fn this_agent_works_with_a_released_node() {
     let Some(released) = released_programs() else { return };
-    work_together_and_upgrade(&released.join("twind"), &built("twin-agent"));
+    let agent = built("twin-agent");
+    work_together_and_upgrade(&released.join("twind"), &agent, &[&agent]);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::content::PAGE_BYTES;
 use crate::fate::{PowerCutEffect, SeededRng};
@@ -216,41 +216,47 @@ struct OpenFile {
 }
 
 impl StorageBackend for OpenFile {
-    fn len(&self) -> Result<u64, io::Error> {
-        self.disk.with(&self.name, self.life, |file| file.now.len)
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.disk.with(&self.name, self.life, |file| file.now.len)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.disk.with(&self.name, self.life, |file| {
             if offset + out.len() as u64 > file.now.len {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
             file.now.read(offset, out);
             Ok(())
         })?
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if self.allocates {
             let pages = |file: &FaultyFile| file.now.missing(0, len as usize);
             let change = Some(UnsyncedOperation::Allocated(len));
-            return self.disk.call(&self.name, self.life, pages, change, |file| file.now.allocate(len));
+            return Ok(self.disk.call(&self.name, self.life, pages, change, |file| file.now.allocate(len))?);
         }
-        self.disk.call(&self.name, self.life, |_| 0, Some(UnsyncedOperation::Len(len)), |file| file.now.set_len(len))
+        Ok(self.disk.call(
+            &self.name,
+            self.life,
+            |_| 0,
+            Some(UnsyncedOperation::Len(len)),
+            |file| file.now.set_len(len),
+        )?)
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let work = |file: &mut FaultyFile| {
             for change in std::mem::take(&mut file.unsynced) {
                 change.put(&mut file.durable);
             }
         };
-        self.disk.call(&self.name, self.life, |_| 0, None, work)
+        Ok(self.disk.call(&self.name, self.life, |_| 0, None, work)?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let change = UnsyncedOperation::Write { offset, data: data.into() };
         let pages = |file: &FaultyFile| file.now.missing(offset, data.len());
-        self.disk.call(&self.name, self.life, pages, Some(change), |file| file.now.write(offset, data))
+        Ok(self.disk.call(&self.name, self.life, pages, Some(change), |file| file.now.write(offset, data))?)
     }
 }

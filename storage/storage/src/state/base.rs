@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use redb::{AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTableMetadata};
+use redb::{
+    Database, OwnedAccessGuard, OwnedRange, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata,
+};
 
 use super::tables::{CheckpointMetadata, GROUPS, decode, put_row_key, rows};
 use crate::failure::{DataFileKind, FailureFlag};
@@ -14,8 +16,8 @@ use crate::seal::ValueCipher;
 
 type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
-/// A key or value that is borrowed from its page.
-type PageGuard = AccessGuard<'static, &'static [u8]>;
+/// A key or value that is borrowed from its page. Keeps the read transaction open, so no checkpoint frees that page.
+pub(super) type PageGuard = OwnedAccessGuard<&'static [u8]>;
 
 /// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that tables are opened once per
 /// checkpoint and not once per read. The view pins the pages of its checkpoint, so the file keeps at most one old
@@ -73,7 +75,7 @@ impl CheckpointView {
     ) -> Result<Option<Bytes>, redb::StorageError> {
         put_row_key(whole_key, group, key);
         let Some(table) = &self.families[family.at()] else { return Ok(None) };
-        let row = self.read(|| Ok(table.get(whole_key.as_slice())?.inspect(touch)))?;
+        let row = self.read(|| Ok(table.get(whole_key.as_slice())?.inspect(|value| touch(value.value()))))?;
         row.map(|value| Ok(self.value(family, whole_key, value.value())?.into_owned().into())).transpose()
     }
 
@@ -97,7 +99,8 @@ impl CheckpointView {
 
     /// Iterates in key order from `from`, a key on disk with its group prefix, to the end of the table.
     pub(super) fn range(self: &Arc<Self>, family: Family, from: &[u8]) -> Result<CheckpointRange, redb::StorageError> {
-        let range = self.read(|| self.families[family.at()].as_ref().map(|table| table.range(from..)).transpose())?;
+        let range =
+            self.read(|| self.families[family.at()].as_ref().map(|table| table.range_owned(from..)).transpose())?;
         Ok(CheckpointRange { base: Arc::clone(self), range })
     }
 
@@ -113,17 +116,14 @@ impl CheckpointView {
     }
 }
 
-/// Accesses the guard's bytes eagerly, because redb panics on an offset outside the page only when the bytes are
-/// accessed.
-fn touch(guard: &PageGuard) {
-    let _ = guard.value();
-}
+/// Marks an eager access to a guard's bytes: redb panics on an offset outside the page only when they are accessed.
+const fn touch(_: &[u8]) {}
 
 /// An iterator over a table's keys (with their group prefix) and values.
 pub(super) struct CheckpointRange {
     base: Arc<CheckpointView>,
     /// The underlying redb iterator; `None` after the first error, or if the table does not exist.
-    range: Option<redb::Range<'static, &'static [u8], &'static [u8]>>,
+    range: Option<OwnedRange<&'static [u8], &'static [u8]>>,
 }
 
 impl Iterator for CheckpointRange {
@@ -134,8 +134,8 @@ impl Iterator for CheckpointRange {
         let next = self.base.read(|| {
             range.next().transpose().map(|row| {
                 row.inspect(|(key, value)| {
-                    touch(key);
-                    touch(value);
+                    touch(key.value());
+                    touch(value.value());
                 })
             })
         });

@@ -13,9 +13,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::AccessGuard;
 
-use super::base::{CheckpointRange, CheckpointView};
+use super::base::{CheckpointRange, CheckpointView, PageGuard};
 use super::dirty::{DirtyRow, DirtyRows};
 use super::group::GroupView;
 use super::reader::{GroupReader, ReadError};
@@ -27,13 +26,7 @@ use crate::limits::{JOINED_FAMILIES_MAX, JOINED_STEPS_PER_ROW, SCAN_BYTES_MAX, S
 pub struct RowBytes(RowBytesSource);
 
 enum RowBytesSource {
-    /// Bytes borrowed from a page of the file. `_base` keeps the read transaction open, and is dropped last, so that no
-    /// checkpoint frees the page that `guard` refers to.
-    File {
-        guard: AccessGuard<'static, &'static [u8]>,
-        from: usize,
-        _base: Arc<CheckpointView>,
-    },
+    File { guard: PageGuard, from: usize },
     Memory(Bytes),
 }
 
@@ -42,7 +35,7 @@ impl Deref for RowBytes {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            RowBytesSource::File { guard, from, .. } => &guard.value()[*from..],
+            RowBytesSource::File { guard, from } => &guard.value()[*from..],
             RowBytesSource::Memory(bytes) => bytes,
         }
     }
@@ -180,7 +173,7 @@ impl GroupReader {
                 }
             }
 
-            let key = RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES, _base: Arc::clone(base) });
+            let key = RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES });
             rows.push(SameKeyRows { key, values });
             if rows.len() == limit || bytes >= SCAN_BYTES_MAX {
                 let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key));
@@ -195,11 +188,9 @@ impl GroupReader {
 /// Size of the group prefix of each key on disk.
 const GROUP_BYTES: usize = 4;
 
-type FileValue = AccessGuard<'static, &'static [u8]>;
-
-fn opened(base: &Arc<CheckpointView>, family: Family, key: &[u8], value: FileValue) -> Result<RowBytes, ReadError> {
+fn opened(base: &CheckpointView, family: Family, key: &[u8], value: PageGuard) -> Result<RowBytes, ReadError> {
     if !base.is_sealed() {
-        return Ok(RowBytes(RowBytesSource::File { guard: value, from: 0, _base: Arc::clone(base) }));
+        return Ok(RowBytes(RowBytesSource::File { guard: value, from: 0 }));
     }
     let opened = base.value(family, key, value.value())?.into_owned();
     Ok(Bytes::from(opened).into())
@@ -207,7 +198,7 @@ fn opened(base: &Arc<CheckpointView>, family: Family, key: &[u8], value: FileVal
 
 /// Advances `range` to the on-disk key `wanted`, and returns that key's value if the row exists. Keys must be requested
 /// in ascending order.
-pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<FileValue>, ReadError> {
+pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<PageGuard>, ReadError> {
     while let Some(row) = range.next_if(|row| !matches!(row, Ok((key, _)) if key.value() > wanted)) {
         let (key, value) = row?;
         if key.value() == wanted {

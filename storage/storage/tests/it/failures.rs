@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use twin_storage::consensus::{LeaderId, TypeConfig, Vote, openraft};
-use twin_storage::redb::StorageBackend;
+use twin_storage::redb::{BackendError, StorageBackend};
 use twin_storage::{DataFileKind, DirectoryDisk, Disk, GroupStores, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, crash_copy, log_id, open};
@@ -45,30 +45,30 @@ impl Disk for FaultyDisk {
 }
 
 impl StorageBackend for FaultyFile {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.real.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.real.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.real.set_len(len)
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.fails.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the disk is on fire"));
+            return Err(io::Error::other("the disk is on fire").into());
         }
         self.real.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.real.write(offset, data)
     }
 
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.real.close()
     }
 

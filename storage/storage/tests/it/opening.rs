@@ -4,7 +4,7 @@ use std::path::Path;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use twin_storage::consensus::openraft;
-use twin_storage::redb::{Database, ReadableDatabase as _, TableDefinition};
+use twin_storage::redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use twin_storage::{FORMAT_PREVIOUS, FORMAT_VERSION, FileLoss, OpenError, OpenedFiles, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, batch, fresh, log_id, open, options, put, state_database};

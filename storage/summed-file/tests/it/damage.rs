@@ -4,7 +4,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use redb::backends::InMemoryBackend;
-use redb::{Database, ReadableDatabase as _, StorageBackend, TableDefinition};
+use redb::{Database, ReadableDatabase as _, ReadableTable as _, StorageBackend, TableDefinition};
 use twin_faulty_disk::{FaultyDisk, SeededRng};
 use twin_summed_file::{ChecksumMismatch, ChecksummedFile, copy_plain, is_plain};
 
@@ -65,7 +65,7 @@ fn a_damaged_page_is_named_by_its_place_and_the_first_one_is_remembered() {
     let file = ChecksummedFile::new(Box::new(file_of(&content))).unwrap();
     let mut page = [0; 4096];
     // redb's page 2 is page 3 of the file, because a checksum block precedes it.
-    let error = file.read(2 * 4096, &mut page).unwrap_err();
+    let error = io::Error::from(file.read(2 * 4096, &mut page).unwrap_err());
     assert!(ChecksumMismatch::is_in(&error) && error.kind() == io::ErrorKind::InvalidData, "{error}");
     assert!(error.to_string().contains("page 3 "), "{error}");
     assert_eq!(file.damage().get(), Some(&ChecksumMismatch::Page { page: 3, sums: 1 }));
@@ -128,7 +128,8 @@ fn what_is_cut_off_is_gone_and_what_is_left_keeps_its_sums() {
     file.read(4096, &mut read).unwrap();
     assert!(read.chunks(4096).zip(1..).all(|(read, n)| read == page(n)));
     assert!(
-        (1100..PAGES).all(|n| file.read(n * 4096, &mut [0; 4096]).is_err_and(|error| ChecksumMismatch::is_in(&error)))
+        (1100..PAGES)
+            .all(|n| file.read(n * 4096, &mut [0; 4096]).is_err_and(|error| ChecksumMismatch::is_in(&error.into())))
     );
     file.write(2000 * 4096, &page(2000)).unwrap();
     file.read(2000 * 4096, &mut [0; 4096]).unwrap();
@@ -148,14 +149,8 @@ fn a_file_of_redbs_own_is_known_and_its_copy_has_the_same_rows() {
     assert!(is_plain(&plain).unwrap() && !is_plain(&InMemoryBackend::new()).unwrap());
     assert!(ChecksummedFile::new(Box::new(file_of(&std::fs::read(&path).unwrap()))).is_err());
     std::fs::write(&path, "").unwrap();
-    copy_plain(
-        &plain,
-        Box::new(
-            redb::backends::FileBackend::new(std::fs::File::options().read(true).write(true).open(&path).unwrap())
-                .unwrap(),
-        ),
-    )
-    .unwrap();
+    let empty = std::fs::File::options().read(true).write(true).open(&path).unwrap();
+    copy_plain(&plain, Box::new(redb::backends::FileBackend::new(empty))).unwrap();
     assert!(!is_plain(&file_of(&std::fs::read(&path).unwrap())).unwrap());
     let database = Database::builder().create_with_backend(ChecksummedFile::at(&path).unwrap()).unwrap();
     let read = database.begin_read().unwrap().open_table(table).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 pub use twin_transports::limits::NODE_ADDRESS_BYTES_MAX;
 
 /// Bytes preallocated at the beginning of the outbox file, so that the gateway has the dozen pages that it needs to
-/// start even on a full disk. redb's initial file is larger, but sparse.
+/// start even on a full disk.
 pub const OUTBOX_KEPT_BYTES: u64 = 1024 * 1024;
 /// Maximum bytes of writes buffered in memory while a file is being opened and is not yet verified to be an outbox.
 /// redb's repair after a crash writes only a few pages.

@@ -94,7 +94,7 @@ impl Journal {
 
     /// Closes the file, which releases its lock.
     pub(crate) fn close(&self) -> io::Result<()> {
-        self.file.close()
+        Ok(self.file.close()?)
     }
 
     /// Writes a frame, and returns its offset. `roots` is the groups' metadata before this frame; if the frame needs a

@@ -73,7 +73,7 @@ impl JournalHeader {
         }
         bytes.resize(COPY_BYTES as usize, 0);
         file.write((self.opening % 2) * COPY_BYTES, &bytes)?;
-        file.sync_data()
+        Ok(file.sync_data()?)
     }
 
     /// Reads the newer intact copy of the header. If the other copy is corrupt or blank (as before its first write),

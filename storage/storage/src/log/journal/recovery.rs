@@ -46,6 +46,12 @@ impl From<io::Error> for JournalOpenError {
     }
 }
 
+impl From<BackendError> for JournalOpenError {
+    fn from(error: BackendError) -> Self {
+        Self::Io(error.into())
+    }
+}
+
 impl Journal {
     /// Opens the journal. If the file is missing or empty, creates it with slots of `slot_bytes`. If `was_made` is set,
     /// the journal existed before, so a missing or empty file means data loss and is an error.
@@ -101,7 +107,7 @@ impl Journal {
 
         // Copying or restoring the file may have left holes in it. If they cannot be allocated now, a later write into
         // a hole waits for disk space.
-        let len = file.len().map_err(io)?;
+        let len = file.len().map_err(|error| io(error.into()))?;
         file.set_len_if_it_fits(len).map_err(io)?;
 
         if is_new {
@@ -127,8 +133,7 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
         // If the file system does not support locks, proceed without a lock, as redb does.
         Ok(true) | Err(BackendError::Unsupported) => Ok(()),
         Ok(false) => Err(io::ErrorKind::WouldBlock.into()),
-        Err(BackendError::Io(error)) => Err(error),
-        Err(other) => Err(io::Error::other(other)),
+        Err(error) => Err(error.into()),
     }
 }
 

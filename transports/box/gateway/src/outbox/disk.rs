@@ -3,10 +3,11 @@
 use std::fmt::Debug;
 use std::fs::{File, TryLockError};
 use std::io;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The name of the outbox file in the state directory.
 pub const OUTBOX_FILE: &str = "outbox.redb";
@@ -60,12 +61,43 @@ fn open_private(path: &Path, create: bool) -> io::Result<File> {
     Ok(file)
 }
 
-fn backend(file: File) -> io::Result<Box<dyn StorageBackend>> {
-    match FileBackend::new(file) {
-        Ok(backend) => Ok(Box::new(backend)),
-        Err(redb::DatabaseError::Storage(redb::StorageError::Io(error))) => Err(error),
-        Err(redb::DatabaseError::DatabaseAlreadyOpen) => Err(io::ErrorKind::WouldBlock.into()),
-        Err(other) => Err(io::Error::other(other)),
+/// A new outbox file, which keeps its whole-file lock (`flock`) until it is closed. redb refuses to open such a file
+/// elsewhere.
+///
+/// **Invariant:** the lock is held from the truncation to the rename, because it is the only lock that a gateway of
+/// 0.4.0 checks before it truncates the temporary file. So redb's locking methods are not forwarded: redb would release
+/// this lock before it takes its byte-range locks.
+#[derive(Debug)]
+struct LockedFile {
+    backend: FileBackend,
+    /// A duplicate of the backend's handle, which shares its lock.
+    handle: File,
+}
+
+impl StorageBackend for LockedFile {
+    fn len(&self) -> Result<u64, BackendError> {
+        self.backend.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        self.backend.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        self.backend.set_len(len)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        self.backend.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        self.backend.write(offset, data)
+    }
+
+    /// Unlocks explicitly, because a child process holds copies of the handles between its `fork` and its `exec`.
+    fn close(&self) -> Result<(), BackendError> {
+        Ok(self.handle.unlock()?)
     }
 }
 
@@ -83,20 +115,29 @@ impl OutboxDisk for DirectoryDisk {
     fn open(&self) -> io::Result<(Box<dyn StorageBackend>, bool)> {
         match open_private(&self.path(), false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            opened => return Ok((backend(opened?)?, false)),
+            opened => return Ok((Box::new(FileBackend::new(opened?)), false)),
         }
         let file = open_private(&self.new_path(), true)?;
-        match file.try_lock() {
-            Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
-            // If the file system has no locks, continue without one, as redb does.
-            Err(TryLockError::Error(_)) | Ok(()) => {}
+        let handle = file.try_clone()?;
+        let backend = FileBackend::new(file);
+
+        // A file that redb itself has locked has only byte-range locks, which `try_lock` does not see.
+        if backend.query_lock_range(Bound::Included(0), Bound::Unbounded).unwrap_or(false) {
+            return Err(io::ErrorKind::WouldBlock.into());
         }
+        let is_locked = match handle.try_lock() {
+            Ok(()) => true,
+            Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
+            // The file system has no whole-file locks, which leaves the locking to redb.
+            Err(TryLockError::Error(_)) => false,
+        };
         // Check under the lock: another gateway may have renamed this very file to the final path since it was opened.
         if self.path().exists() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        file.set_len(0)?;
-        Ok((backend(file)?, true))
+
+        backend.set_len(0)?;
+        Ok((if is_locked { Box::new(LockedFile { backend, handle }) } else { Box::new(backend) }, true))
     }
 
     fn put_in_place(&self) -> io::Result<()> {
@@ -112,6 +153,8 @@ impl OutboxDisk for DirectoryDisk {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::outbox::kept_file::MinLengthFile;
 
@@ -124,5 +167,20 @@ mod tests {
 
         assert_eq!(disk.open().unwrap_err().kind(), io::ErrorKind::WouldBlock);
         assert_ne!(std::fs::metadata(disk.new_path()).unwrap().len(), 0);
+    }
+
+    #[test]
+    fn new_outbox_stays_locked_after_the_rename_until_it_is_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DirectoryDisk::new(directory.path());
+        let file = MinLengthFile::new(disk.open().unwrap().0).unwrap();
+        let first = redb::Builder::new().create_with_backend(file.clone()).unwrap();
+        disk.put_in_place().unwrap();
+
+        assert_matches!(redb::Database::open(disk.path()), Err(redb::DatabaseError::DatabaseAlreadyOpen));
+        drop(first);
+        // `file` keeps the handles open, so only the explicit unlock has released the lock.
+        redb::Database::open(disk.path()).unwrap();
+        drop(file);
     }
 }

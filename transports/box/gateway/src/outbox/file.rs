@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::{Database, ReadableDatabase, StorageBackend, TableError};
+use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableError};
 use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::entropy::{Entropy, random_array};
 use twin_waiting_file::SpaceWaitingFile;
@@ -127,7 +127,7 @@ pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<Opene
             _ => redb::Error::Io(error),
         })
     })?;
-    if !is_new && backend.len().map_err(|error| failed(redb::Error::Io(error)))? == 0 {
+    if !is_new && backend.len().map_err(|error| failed(error.into()))? == 0 {
         // An outbox at its final path is never empty. redb would initialize an empty file, which would silently hide
         // the loss of its messages.
         return Err(OutboxError::Foreign { path, cause: "the file is empty" });
@@ -180,7 +180,7 @@ fn read(
     kept.keep();
 
     let meta = OutboxMeta { format: FORMAT_VERSION, boot: meta.boot + 1, ..meta };
-    let file_bytes = held.len().map_err(|error| failed(redb::Error::Io(error)))?;
+    let file_bytes = held.len().map_err(|error| failed(error.into()))?;
     write_meta(&db, &meta, file_bytes).map_err(failed)?;
     if is_new {
         disk.put_in_place().map_err(|error| failed(redb::Error::Io(error)))?;
@@ -205,7 +205,7 @@ fn read_meta(
     let txn = db.begin_read().map_err(|error| failed(error.into()))?;
     let row = match txn.open_table(META) {
         Ok(table) => table.get(META_KEY).map_err(|error| failed(error.into()))?.map(|row| row.value().to_vec()),
-        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch { .. }) => None,
+        Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch(_)) => None,
         Err(error) => return Err(failed(error.into())),
     };
     let Some(row) = row else {
@@ -290,7 +290,6 @@ pub(crate) fn read_row(db: &Database, key: u64) -> Result<Option<Bytes>, redb::E
 
 #[cfg(test)]
 mod tests {
-    use redb::ReadableTable as _;
     use twin_core::ids::TwinId;
     use twin_transports::entropy::SystemEntropy;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::limits::HELD_BACK_BYTES_MAX;
 
@@ -51,14 +51,14 @@ impl DeferredWrites {
         })
     }
 
-    fn hold(&mut self, step: DeferredOperation) -> io::Result<()> {
+    fn hold(&mut self, step: DeferredOperation) -> Result<(), BackendError> {
         if let DeferredOperation::Write(_, data) = &step {
             self.bytes += data.len();
         }
         if self.bytes > HELD_BACK_BYTES_MAX {
             let message =
                 format!("deferred writes to the outbox file exceed the memory limit of {HELD_BACK_BYTES_MAX} bytes");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message).into());
         }
         self.steps.push(step);
         Ok(())
@@ -115,19 +115,19 @@ impl DeferredWriteFile {
 }
 
 impl StorageBackend for DeferredWriteFile {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         let len = self.0.file.len()?;
         Ok(if self.is_through() { len } else { self.0.held.lock().len(len) })
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if self.is_through() {
             return self.0.file.read(offset, out);
         }
         let held = self.0.held.lock();
         let file_len = self.0.file.len()?;
         if offset + out.len() as u64 > held.len(file_len) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         let in_file = file_len.saturating_sub(offset).min(out.len() as u64) as usize;
         let (before, beyond) = out.split_at_mut(in_file);
@@ -139,7 +139,7 @@ impl StorageBackend for DeferredWriteFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if self.is_through() {
             self.0.file.set_len(len)
         } else {
@@ -147,18 +147,18 @@ impl StorageBackend for DeferredWriteFile {
         }
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.is_through() { self.0.file.sync_data() } else { self.0.held.lock().hold(DeferredOperation::Sync) }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if self.is_through() {
             return self.0.file.write(offset, data);
         }
         self.0.held.lock().hold(DeferredOperation::Write(offset, data.to_vec()))
     }
 
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.file.close()
     }
 

@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::limits::OUTBOX_KEPT_BYTES;
 
@@ -64,18 +64,18 @@ impl MinLengthFile {
 }
 
 impl StorageBackend for MinLengthFile {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lengths.lock().logical)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset + out.len() as u64 > self.0.lengths.lock().logical {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         self.0.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut lengths = self.0.lengths.lock();
         let real = len.max(lengths.real.min(OUTBOX_KEPT_BYTES));
         if real != lengths.real {
@@ -86,15 +86,15 @@ impl StorageBackend for MinLengthFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.file.write(offset, data)
     }
 
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.file.close()
     }
 
@@ -121,7 +121,10 @@ mod tests {
         disk.leave_room(Some(0));
         file.set_len(2 * OUTBOX_KEPT_BYTES).unwrap();
         file.write(0, &vec![7; OUTBOX_KEPT_BYTES as usize]).unwrap();
-        assert_eq!(file.write(OUTBOX_KEPT_BYTES, &[7]).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(
+            io::Error::from(file.write(OUTBOX_KEPT_BYTES, &[7]).unwrap_err()).kind(),
+            io::ErrorKind::StorageFull
+        );
         file.set_len(4096).unwrap();
         assert_eq!(file.0.file.len().unwrap(), OUTBOX_KEPT_BYTES, "the rest is given back");
     }
