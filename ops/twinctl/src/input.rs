@@ -10,7 +10,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
 
 use twin_table_file::limits::RECODED_BYTES_MAX;
-use twin_table_file::{TextError, decode_text, detect_utf_16, is_utf_8};
+use twin_table_file::{TextError, is_utf_8};
+use twin_text::{Encoding, decode_text};
 
 use crate::limits::GIVEN_SILENCE_MAX;
 
@@ -46,14 +47,15 @@ impl InputReader {
         Ok(Self { source: Box::new(file), notice, length, is_recoded: false })
     }
 
-    /// Opens a text input of any length, to be read as UTF-8. Other encodings are converted in memory. A pipe's
-    /// encoding is detected from its first bytes, which reveal UTF-16 but not Windows-1252.
+    /// Opens a text input of any length, to be read as UTF-8. Other encodings are converted in memory. A pipe must be
+    /// UTF-8, or UTF-16 with a byte-order mark.
     pub(crate) fn open_text(path: &Path) -> io::Result<Self> {
         let mut input = Self::open(path)?;
         let mut bytes = Vec::new();
+        // Two bytes hold the mark of UTF-16, but not that of UTF-8.
         input.by_ref().take(2).read_to_end(&mut bytes)?;
         input.is_recoded =
-            if input.length.is_some() { !is_utf_8(File::open(path)?)? } else { detect_utf_16(&bytes).is_some() };
+            if input.length.is_some() { !is_utf_8(File::open(path)?)? } else { Encoding::for_bom(&bytes).is_some() };
         if !input.is_recoded {
             return Ok(Self { source: Box::new(Cursor::new(bytes).chain(input.source)), ..input });
         }
@@ -61,7 +63,7 @@ impl InputReader {
         if bytes.len() as u64 > RECODED_BYTES_MAX {
             return Err(io::Error::other(TextError::TooLarge));
         }
-        let text = decode_text(&bytes)?.into_owned();
+        let text = decode_text(&bytes, None).checked()?.into_owned();
         Ok(Self { length: input.length.map(|_| text.len() as u64), source: Box::new(Cursor::new(text)), ..input })
     }
 

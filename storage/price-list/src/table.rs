@@ -28,8 +28,6 @@ pub struct Table {
     /// The line numbers of the totals rows.
     pub totals: Vec<u64>,
     pub(crate) sheet: Sheet,
-    /// Set if the file's encoding is uncertain, so that only cells in ASCII can be read.
-    uncertain: Option<ListProblem>,
 }
 
 impl Table {
@@ -42,13 +40,10 @@ impl Table {
             return sheets.into_iter().map(table).collect();
         }
 
-        let (text, uncertain) = match encoding::decode(bytes, None) {
-            Err(problem) if problem.code == "uncertain-encoding" => (String::from_utf8_lossy(bytes), Some(problem)),
-            text => (text?, None),
-        };
+        let text = encoding::decode(bytes, None)?;
         let Some((sheet, separator)) = csv_file::split(&text, is_header)? else { return Ok(Vec::new()) };
 
-        let table = Self { uncertain, ..Self::of(sheet, is_header)? };
+        let table = Self::of(sheet, is_header)?;
         csv_file::check_widths(&table.sheet, separator, table.rows.iter().copied())?;
         Ok(vec![table])
     }
@@ -65,7 +60,7 @@ impl Table {
 
     fn of(sheet: Sheet, is_header: IsHeader<'_>) -> Result<Self, ListProblem> {
         let key = sheet.texts(0).position(|header| is_header(&[header, ""])).unwrap_or(0);
-        let mut table = Self { name: None, rows: Vec::new(), totals: Vec::new(), sheet, uncertain: None };
+        let mut table = Self { name: None, rows: Vec::new(), totals: Vec::new(), sheet };
 
         for row in 1..table.sheet.len() {
             let key = table.sheet.cell(row, key);
@@ -148,8 +143,6 @@ impl Table {
             "is a spreadsheet's error value, or a number that it has rounded: format the column as text, and enter it again"
         } else if matches!(cell.kind, CellKind::Rounded | CellKind::Masked) {
             "is stored, but the cell's format shows another value: change the format, or the value"
-        } else if let Some(problem) = self.uncertain.as_ref().filter(|_| !cell.text.is_ascii()) {
-            return Err(problem.clone());
         } else {
             return Ok(Some(cell).filter(|cell| !cell.is_placeholder()));
         };

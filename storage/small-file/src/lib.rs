@@ -6,7 +6,6 @@
 //!
 //! The readers accept files written on Windows: UTF-8 or UTF-16 with a byte-order mark.
 
-mod mark;
 mod read;
 mod trusted;
 

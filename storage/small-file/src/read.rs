@@ -4,7 +4,7 @@ use std::fs::{self, File, FileType};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::mark::unmarked;
+use twin_text::{Encoding, decode_text};
 
 /// Why a file was not read.
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +124,13 @@ fn bounded(source: impl Read, bytes_max: u64) -> Result<Vec<u8>, SmallFileError>
     Ok(bytes)
 }
 
+/// Decodes a text that has a byte-order mark. Other content may be binary, such as DER, and is returned unchanged.
+fn unmarked(bytes: Vec<u8>) -> Result<Vec<u8>, SmallFileError> {
+    let Some((encoding, _)) = Encoding::for_bom(&bytes) else { return Ok(bytes) };
+    let text = decode_text(&bytes, Some(encoding)).checked().map_err(|_| SmallFileError::NotText)?;
+    Ok(text.into_owned().into_bytes())
+}
+
 fn text(bytes: Vec<u8>) -> Result<String, SmallFileError> {
     String::from_utf8(bytes).map_err(|_| SmallFileError::NotText)
 }
@@ -174,6 +181,13 @@ mod tests {
         assert_eq!(read_given_file(&path, 10).unwrap(), b"text");
         assert_eq!(read_given_text(&path, 10).unwrap(), "text");
         assert_eq!(read_small_bytes(&path, 10).unwrap(), "\u{feff}text".as_bytes());
+    }
+
+    #[test]
+    fn marked_utf_16_is_decoded_unless_it_is_torn_and_binary_content_is_unchanged() {
+        assert_eq!(unmarked(b"\xfe\xff\0\xe4".to_vec()).unwrap(), "ä".as_bytes());
+        assert!(matches!(unmarked(b"\xff\xfea".to_vec()), Err(SmallFileError::NotText)));
+        assert_eq!(unmarked(b"0\x82\x01".to_vec()).unwrap(), b"0\x82\x01");
     }
 
     #[cfg(unix)]

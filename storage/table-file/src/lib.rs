@@ -8,20 +8,16 @@
 mod bounded_read;
 pub mod cell;
 mod decimal;
-mod encoding;
 mod formula;
 pub mod limits;
 mod reverse;
 mod rows;
 mod start;
 mod text;
-mod windows_1252;
 
 pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
-pub use encoding::{decode_text, detect_utf_16, is_utf_8};
 pub use formula::{csv_field, without_formula_guards};
 pub use reverse::{ReverseRowReader, RowBlockIndex};
 pub use rows::{RowError, RowPosition, RowProblem, TableRows};
 pub use start::TableStart;
-pub use text::{TableText, TextError};
-pub use windows_1252::{UncertainEncoding, decode_western};
+pub use text::{TableText, TextError, is_utf_8};

@@ -12,8 +12,6 @@ pub const HEAD_ROWS_MAX: usize = 200;
 /// Maximum size of a non-UTF-8 file, in bytes. Such a file is held in memory. The limit is enough for the million rows
 /// that a spreadsheet can have.
 pub const RECODED_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Maximum number of bytes of non-ASCII lines that are sampled to detect the code page.
-pub(crate) const DETECTED_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of rows held in memory at once when a table is read backwards.
 pub const BLOCK_ROWS: usize = 4096;
 /// Approximate size limit, in bytes, of a block of rows held in memory when a table is read backwards.

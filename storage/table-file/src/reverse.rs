@@ -104,7 +104,7 @@ mod tests {
     fn rows_are_read_in_reverse_with_their_line_numbers() {
         for count in [0, 1, 2, BLOCK_ROWS, BLOCK_ROWS + 1, 3 * BLOCK_ROWS - 1] {
             let text: String = (0..count).flat_map(|n| [n.to_string(), ",\"a\r\nb\"\r\n\r\n".to_owned()]).collect();
-            let text = TableText::of_bytes(text.as_bytes()).unwrap();
+            let text = TableText::from(&*text);
             let (blocks, mut all) = noted(&text);
             assert_eq!(all.len(), count);
             let (mut backwards, mut row, mut found) =

@@ -120,7 +120,7 @@ mod tests {
     fn line_numbers_do_not_depend_on_where_reading_starts() {
         for end in ["\n", "\r\n", "\r"] {
             let text = "title\n\na;b\n\n1;2\n\"3\n3\";4\n\n\n5;6\n".replace('\n', end);
-            let text = TableText::of_bytes(text.as_bytes()).unwrap();
+            let text = TableText::from(&*text);
             let (start, _) = TableStart::of_header(&text, |row| row.len() == 2).unwrap().unwrap();
             let all = rows(&text, start);
             let found: Vec<(u64, &str)> = all.iter().map(|(at, row)| (at.line, row.as_str())).collect();

@@ -124,7 +124,7 @@ impl TableHead {
 /// Parses Excel's separator hint in a first line, such as `sep=;`.
 fn hint(line: &[u8]) -> Option<u8> {
     let line = line.trim_ascii_start();
-    let line = line.strip_prefix(b"\"").map_or(line, |quoted| quoted.strip_suffix(b"\"").unwrap_or(quoted));
+    let line = line.strip_prefix(b"\"").map_or(line, |quoted| quoted.trim_suffix(b"\""));
     let (name, separator) = line.split_at_checked(4)?;
     match separator {
         // A trailing tab may have been trimmed as white space.
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     fn header(text: &str) -> Option<(char, u64, usize)> {
-        let text = TableText::of_bytes(text.as_bytes()).unwrap();
+        let text = TableText::from(text);
         let found = TableStart::of_header(&text, |row| row.iter().any(|cell| cell.trim() == "id")).unwrap();
         found.map(|(start, row)| (char::from(start.separator), start.line, row.len()))
     }
@@ -173,7 +173,7 @@ mod tests {
             ("sep=|\na,b|c\n", '|', 2),
             ("", ',', 1),
         ] {
-            let start = TableStart::of_first_row(&TableText::of_bytes(text.as_bytes()).unwrap()).unwrap();
+            let start = TableStart::of_first_row(&TableText::from(text)).unwrap();
             assert_eq!((char::from(start.separator), start.line), (separator, line), "{text:?}");
         }
     }

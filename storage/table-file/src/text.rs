@@ -5,8 +5,12 @@ use std::io::{self, Cursor, Read, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::encoding::TextEncoding;
-use crate::limits::RECODED_BYTES_MAX;
+use twin_text::{Encoding, UTF_8, decode_text};
+
+use crate::limits::{READ_BYTES, RECODED_BYTES_MAX};
+
+/// The magic numbers of zip files (`.xlsx` and `.ods`) and of `.xls`.
+const WORKBOOKS: [&[u8]; 2] = [b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
 
 /// Text that can be read repeatedly, from any offset. A UTF-8 file stays on disk, and may grow. Any other file is
 /// decoded once and held in memory.
@@ -42,34 +46,25 @@ impl From<&str> for TableText {
 impl TableText {
     /// Opens a file, and scans it to detect its encoding.
     pub fn open(path: &Path) -> Result<Self, TextError> {
-        match TextEncoding::of(File::open(path)?)? {
-            TextEncoding::Utf8 { mark_bytes } => Ok(Self(TextStorage::File { path: path.to_owned(), mark_bytes })),
-            other => {
-                let mut bytes = Vec::new();
-                File::open(path)?.take(RECODED_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-                Self::decode(&bytes, other)
-            }
+        let mut bytes = Vec::new();
+        let mut file = File::open(path)?.take(4);
+        file.read_to_end(&mut bytes)?;
+        if WORKBOOKS.contains(&&bytes[..]) {
+            return Err(TextError::Workbook);
         }
-    }
 
-    /// Decodes bytes in any supported encoding.
-    pub fn of_bytes(bytes: &[u8]) -> Result<Self, TextError> {
-        Self::decode(bytes, TextEncoding::of(bytes)?)
-    }
+        let mark = Encoding::for_bom(&bytes).filter(|(encoding, _)| *encoding == UTF_8);
+        if mark.is_some() || is_utf_8(File::open(path)?)? {
+            let mark_bytes = mark.map_or(0, |(_, bytes)| bytes as u64);
+            return Ok(Self(TextStorage::File { path: path.to_owned(), mark_bytes }));
+        }
 
-    fn decode(bytes: &[u8], encoding: TextEncoding) -> Result<Self, TextError> {
-        let encoding = match encoding {
-            TextEncoding::Workbook => return Err(TextError::Workbook),
-            TextEncoding::Utf8 { mark_bytes } => {
-                return Ok(Self(TextStorage::Memory(bytes[mark_bytes as usize..].into())));
-            }
-            TextEncoding::Other(encoding) => encoding,
-        };
+        file.set_limit(RECODED_BYTES_MAX);
+        file.read_to_end(&mut bytes)?;
         if bytes.len() as u64 > RECODED_BYTES_MAX {
             return Err(TextError::TooLarge);
         }
-        let (text, _) = encoding.decode_with_bom_removal(bytes);
-        Ok(Self(TextStorage::Memory(text.as_bytes().into())))
+        Ok(Self::from(&*decode_text(&bytes, None).text))
     }
 
     /// Returns a UTF-8 reader that starts at this byte offset of the text.
@@ -87,6 +82,20 @@ impl TableText {
             }
         }
     }
+}
+
+/// Returns whether a text is valid UTF-8, reading it in bounded memory. An incomplete last character is ignored, since
+/// the text may still be being written.
+pub fn is_utf_8(mut text: impl Read) -> io::Result<bool> {
+    let mut unchecked = Vec::new();
+    while text.by_ref().take(READ_BYTES as u64).read_to_end(&mut unchecked)? > 0 {
+        match str::from_utf8(&unchecked) {
+            Ok(_) => unchecked.clear(),
+            Err(error) if error.error_len().is_some() => return Ok(false),
+            Err(error) => drop(unchecked.drain(..error.valid_up_to())),
+        }
+    }
+    Ok(true)
 }
 
 /// Reads a [`TableText`].
@@ -119,19 +128,24 @@ mod tests {
             text.as_bytes().to_vec(),
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [&b"\xff\xfe"[..], &utf_16(u16::to_le_bytes)].concat(),
-            utf_16(u16::to_be_bytes),
+            [&b"\xfe\xff"[..], &utf_16(u16::to_be_bytes)].concat(),
             windows,
         ] {
             let path = folder.path().join("t.csv");
             std::fs::write(&path, &bytes).unwrap();
-            for opened in [TableText::open(&path).unwrap(), TableText::of_bytes(&bytes).unwrap()] {
-                for from in [0, 5] {
-                    let mut read = String::new();
-                    opened.read_from(from).unwrap().read_to_string(&mut read).unwrap();
-                    assert_eq!(read, text[from as usize..], "{bytes:x?}");
-                }
+            for from in [0, 5] {
+                let mut read = String::new();
+                TableText::open(&path).unwrap().read_from(from).unwrap().read_to_string(&mut read).unwrap();
+                assert_eq!(read, text[from as usize..], "{bytes:x?}");
             }
         }
-        assert!(matches!(TableText::of_bytes(b"PK\x03\x04"), Err(TextError::Workbook)));
+    }
+
+    #[test]
+    fn utf_8_is_checked_across_buffers_and_up_to_an_incomplete_last_character() {
+        let many = "\u{20ac}".repeat(100_000).into_bytes();
+        for (start, end, expected) in [("", &b""[..], true), ("a", b"\xc3", true), ("ab", b"\xb0C", false)] {
+            assert_eq!(is_utf_8(start.as_bytes().chain(&many[..]).chain(end)).unwrap(), expected, "{end:x?}");
+        }
     }
 }

@@ -23,7 +23,7 @@ pub use evidence::{UnknownValues, Weighed, clock_path};
 pub use expect::{Expectation, Within, duration_up_to};
 pub use freshness::{Arrival, Freshness, plausible};
 pub use lorawan::NetworkServer;
-pub use parser::parse_message;
+pub use parser::{message_text, parse_message};
 pub use patch::{Object, ReportPatch, insert, is_same, is_unchanged, lookup, merge};
 pub use patterns::Patterns;
 pub use payload::{Offsets, calibrate, is_online};

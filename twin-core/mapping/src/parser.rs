@@ -4,24 +4,39 @@
 //! **Invariant:** valid JSON keeps its meaning, except that a string that holds a whole message is unwrapped. No repair
 //! changes a number.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
+use twin_text::decode_text;
 
 use crate::payload::{is_non_finite, parse_number};
 
 /// Parses a message. Returns `None` if it is not JSON and cannot be repaired.
 pub fn parse_message(bytes: &[u8]) -> Option<Value> {
-    // Tolerate invalid UTF-8, which occurs inside strings (such as a degree sign in Latin-1), and the terminating NUL
-    // that C programs often send.
-    let text = String::from_utf8_lossy(bytes);
+    let text = message_text(bytes);
+    // C programs often send a terminating NUL.
     let text = text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\0' | '\u{feff}'));
 
     match parse(text).or_else(|| parse_form(text))? {
         Value::String(inner) => Some(parse(&inner).filter(is_container).unwrap_or(Value::String(inner))),
         value => Some(value),
     }
+}
+
+/// Decodes a message. If it is not UTF-8, the guessed encoding applies only to the invalid runs of non-ASCII bytes, so
+/// that a wrong guess changes neither the message's syntax nor its other values.
+pub fn message_text(bytes: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return text.into();
+    }
+    let whole = decode_text(bytes, None);
+    if !whole.encoding.is_ascii_compatible() {
+        return whole.text;
+    }
+    let decode = |run| str::from_utf8(run).map_or_else(|_| decode_text(run, Some(whole.encoding)).text, Cow::Borrowed);
+    Cow::Owned(bytes.chunk_by(|left, right| left.is_ascii() == right.is_ascii()).map(decode).collect())
 }
 
 fn is_container(value: &Value) -> bool {
@@ -44,7 +59,7 @@ fn parse_form(text: &str) -> Option<Value> {
         let encoded = field.split_once('=')?.1;
         // A `+` stands for a space only if the field is URL-encoded, in which case it has no literal quotes.
         let encoded = if encoded.contains('"') { encoded.to_owned() } else { encoded.replace('+', " ") };
-        parse(&percent_decode_str(&encoded).decode_utf8_lossy()).filter(is_container)
+        parse(&message_text(&Cow::from(percent_decode_str(&encoded)))).filter(is_container)
     });
     messages.next().filter(|_| messages.next().is_none())
 }
@@ -137,6 +152,29 @@ mod tests {
             (r#""5""#, json!("5")),
         ] {
             assert_eq!(parse_message(text.as_bytes()), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn latin_1_is_decoded() {
+        for (bytes, expected) in [
+            (&b"{\"room\": \"K\xfcche\", \"t\": 4}"[..], json!({"room": "Küche", "t": 4})),
+            (b"{\"unit\": \"\xb0C\"}", json!({"unit": "°C"})),
+            (b"payload=%7B%22room%22%3A%22K%FCche%22%7D", json!({"room": "Küche"})),
+        ] {
+            assert_eq!(parse_message(bytes), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_wrong_guess_leaves_the_other_values_unchanged() {
+        // In Shift_JIS, the last byte of the first name would consume the backslash.
+        for name in [&b"\x82\xb1\x82\xf1\x82\xc9\x82\xbf\x82\xcd\x95"[..], b"\xff\xfe\xfd", b"K\xc3", b"\xb0"] {
+            for room in ["Cellar", "Küche"] {
+                let bytes = [b"{\"name\": \"", name, br#"\"", "t": 4, "room": ""#, room.as_bytes(), b"\"}"].concat();
+                let message = parse_message(&bytes).unwrap();
+                assert_eq!((&message["t"], &message["room"]), (&json!(4), &json!(room)), "{message}");
+            }
         }
     }
 

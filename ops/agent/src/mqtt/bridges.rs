@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_core::limits::AVAILABILITY_CAUSE_BYTES_MAX;
-use twin_mapping::{is_online, parse_message};
+use twin_mapping::{is_online, message_text, parse_message};
 use twin_mqtt_client::Message;
 
 use super::topic::TopicPattern;
@@ -48,7 +48,7 @@ impl Bridges {
             self.0.remove(&message.topic);
             return Ok(());
         }
-        let value: Value = parse_message(payload).unwrap_or_else(|| String::from_utf8_lossy(payload).trim().into());
+        let value: Value = parse_message(payload).unwrap_or_else(|| message_text(payload).trim().into());
         let is_online =
             is_online(value.get("state").unwrap_or(&value)).ok_or("the payload says neither online nor offline")?;
         let state = match (is_online, self.0.get(&message.topic)) {

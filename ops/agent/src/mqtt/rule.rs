@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use twin_gateway::TwinId;
-use twin_mapping::{Offsets, Sample, Template, ValueMap, id_part, is_online, parse_message};
+use twin_mapping::{Offsets, Sample, Template, ValueMap, id_part, is_online, message_text, parse_message};
 use twin_mqtt_client::Message;
 
 use super::bridges::Bridge;
@@ -238,7 +238,7 @@ impl Rule {
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<Value, String> {
-        let text = String::from_utf8_lossy(bytes);
+        let text = message_text(bytes);
         let text = text.trim();
         if self.values.meaning(text).is_some() {
             return Ok(text.into());

@@ -5,7 +5,8 @@ use std::io::Read;
 use std::path::Path;
 
 use serde::de::IgnoredAny;
-use twin_table_file::decode_text;
+use serde_json::value::RawValue;
+use twin_text::decode_text;
 
 use crate::failure::CommandError;
 use crate::input::InputReader;
@@ -27,10 +28,16 @@ pub(crate) fn read(argument: &str) -> Result<String, CommandError> {
     }
 }
 
+/// Like [`read`], for a member of a larger body.
+pub(crate) fn verbatim(argument: &str) -> Result<Box<RawValue>, CommandError> {
+    RawValue::from_string(read(argument)?)
+        .map_err(|error| CommandError::Usage(format!("the body is not JSON: {error}")))
+}
+
 /// Reads a file, a pipe, or standard input (`-`).
 pub(super) fn read_given(path: &str) -> Result<String, CommandError> {
     let bytes = read_given_bytes(path, INPUT_BYTES_MAX)?;
-    Ok(decode_text(&bytes).map_err(|error| unusable(path, error))?.into_owned())
+    Ok(decode_text(&bytes, None).checked().map_err(|error| unusable(path, error))?.into_owned())
 }
 
 /// Reads the raw bytes of a file or of standard input. Fails if there are more than `bytes_max`.

@@ -140,7 +140,8 @@ mod tests {
         ] {
             assert_eq!(ids(text), ["esl-8", "esl-9"], "{text:?}");
         }
-        let utf_16: Vec<u8> = "id;G\u{e4}nge\r\nesl-8;1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf_16: Vec<u8> =
+            "\u{feff}id;G\u{e4}nge\r\nesl-8;1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(ids_of(&utf_16).unwrap(), ["esl-8"]);
         assert_eq!(ids_of(b"id;G\xe4nge\r\nesl-8;K\xe4se\r\n").unwrap(), ["esl-8"]);
     }

@@ -61,14 +61,21 @@ fn a_pipe_may_be_utf_16() {
 }
 
 #[test]
-fn another_code_page_or_torn_utf_16_is_refused() {
+fn another_code_page_is_guessed() {
     let operator = Operator::new();
-    let russian = b"{\"id\":\"a\",\"tags\":{\"name\":\"\xcc\xee\xeb\xee\xea\xee\"}}\n";
-    for (bytes, cause) in [(&russian[..], "line 1 is not UTF-8"), (b"\xff\xfe{\0}", "not UTF-16LE text")] {
-        fs::write(operator.path("file"), bytes).unwrap();
-        for arguments in [&["import", "file"][..], &["twin", "patch", "a", "@file"]] {
-            let ran = operator.run(&Server::start([]).url(), arguments);
-            assert!(ran.code == 2 && ran.stderr.contains(cause), "{ran:?}");
-        }
+    let item = "{\"id\":\"a\",\"tags\":{\"name\":\"Молоко пастеризованное\"}}\n";
+    fs::write(operator.path("file"), twin_text::Encoding::for_label(b"windows-1251").unwrap().encode(item).0).unwrap();
+    let server = Server::start([lines("{\"id\":\"a\",\"status\":200}\n")]);
+    operator.run(&server.url(), &["import", "file"]);
+    assert!(server.asked().body.contains("Молоко"));
+}
+
+#[test]
+fn torn_utf_16_is_refused() {
+    let operator = Operator::new();
+    fs::write(operator.path("file"), b"\xff\xfe{\0}").unwrap();
+    for arguments in [&["import", "file"][..], &["twin", "patch", "a", "@file"]] {
+        let ran = operator.run(&Server::start([]).url(), arguments);
+        assert!(ran.code == 2 && ran.stderr.contains("not UTF-16LE text"), "{ran:?}");
     }
 }

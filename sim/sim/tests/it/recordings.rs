@@ -85,7 +85,7 @@ fn errors_name_the_file_line_and_column() {
     assert!(matches!(error.wrong(), Wrong::Cells { line: 3, found: 3, expected: 2 }), "{error}");
     let error = refused("s.csv", "timestamp,value\nt1\n");
     assert!(matches!(error.wrong(), Wrong::Cells { line: 2, found: 1, expected: 2 }), "{error}");
-    let error = refused("s.csv", b"timestamp,value\nt\xff,1\n");
+    let error = refused("s.csv", b"\xef\xbb\xbftimestamp,value\nt\xff,1\n");
     assert!(matches!(error.wrong(), Wrong::NotText { line: 2 }), "{error}");
 }
 
@@ -99,10 +99,10 @@ fn lines_are_counted_as_an_editor_counts_them() {
                 let error = refused("s.csv", &text).to_string();
                 assert!(error.contains(&format!("line {line}")), "{text:?}: {error}");
             }
-            let mut text = format!("{start}{}{end}", lines.join(end)).into_bytes();
-            text.extend(b"t\xff,1\n");
-            assert!(matches!(refused("s.csv", text).wrong(), Wrong::NotText { line: 8 }));
         }
+        let mut text = format!("\u{feff}{}{end}", lines.join(end)).into_bytes();
+        text.extend(b"t\xff,1\n");
+        assert!(matches!(refused("s.csv", text).wrong(), Wrong::NotText { line: 8 }));
     }
     // The line number is also correct in a file that is longer than the read buffer.
     let long = format!("timestamp,value\r\n{}t,x\r\n", "t,1\r\n\r\n".repeat(50_000));

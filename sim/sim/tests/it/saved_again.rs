@@ -20,7 +20,6 @@ fn a_recording_is_the_same_however_it_is_saved() {
         (PLAIN.replace(',', ";").into_bytes(), "semicolons"),
         (PLAIN.replace(',', ";").replace('.', ",").into_bytes(), "decimal commas"),
         (tabs.into_bytes(), "tabs"),
-        (utf_16.clone(), "UTF-16"),
         ([&b"\xff\xfe"[..], &utf_16].concat(), "UTF-16 with its mark"),
         (format!("sep=,\r\n{PLAIN}").into_bytes(), "a hint to Excel"),
         (format!("Report of pump 1,,\n,,\n{PLAIN}").into_bytes(), "a title"),

@@ -42,9 +42,9 @@ fn faults_are_counted_and_a_key_is_described_by_its_columns() {
 }
 
 #[test]
-fn western_european_files_pass_and_other_code_pages_need_an_option() {
+fn the_encoding_is_guessed_unless_an_option_names_it() {
     let saved = |label: &str, name: &str| {
-        let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap();
+        let encoding = twin_text::Encoding::for_label(label.as_bytes()).unwrap();
         encoding.encode(&format!("id;name\na;{name}\n")).0.into_owned()
     };
     for name in [
@@ -73,14 +73,14 @@ fn western_european_files_pass_and_other_code_pages_need_an_option() {
         ("macintosh", "Stück Käse"),
         ("shift_jis", "牛乳"),
     ] {
-        assert_eq!(read(saved(label, name), "{}", ""), "held: uncertain-encoding 2", "{name}");
+        assert!(read(saved(label, name), "{}", "").starts_with(r#"a {"name":"#), "{name}");
         assert_eq!(read(saved(label, name), "{}", &format!("encoding {label}")), format!(r#"a {{"name":"{name}"}}"#));
     }
-    assert_eq!(
-        read(b"id;name\na;St\xc3\xbcck\nb;St\xfcck\n", "{}", ""),
-        "held: uncertain-encoding 2",
-        "two encodings in one file"
-    );
+    let milk = "Молоко пастеризованное";
+    assert_eq!(read(saved("windows-1251", milk), "{}", ""), format!(r#"a {{"name":"{milk}"}}"#));
+    assert_eq!(read(saved("windows-1252", "Stück"), "{}", "encoding utf-8"), "held: bad-encoding 2");
     let utf_16: Vec<u8> = "\u{feff}id\tname\na\tЧай".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(read(&utf_16[2..], "{}", "encoding utf-16le"), r#"a {"name":"Чай"}"#);
+    assert_eq!(read(&utf_16[2..], "{}", ""), "held: no-header 0");
     assert_eq!(read(utf_16, "{}", ""), r#"a {"name":"Чай"}"#);
 }

@@ -28,7 +28,8 @@ pub(super) fn read(file: &Path) -> Result<CodeFile, CommandError> {
     if bytes.starts_with(b"\0asm") {
         return Ok(CodeFile::Wasm(bytes));
     }
-    let text = twin_table_file::decode_text(&bytes)
+    let text = twin_text::decode_text(&bytes, None)
+        .checked()
         .map_err(|error| unusable(&format!("neither a WebAssembly module nor a script: {error}")))?;
     Ok(CodeFile::JavaScript(with_inline_map(file, &text).unwrap_or_else(|| text.to_string())))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Number, Value};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use twin_table_file::decode_text;
+use twin_text::decode_text;
 
 use super::folder::{Place, Problems};
 use super::variables::expand;
@@ -118,7 +118,7 @@ pub(super) fn read(
     found: &mut Vec<FolderDefinition>,
     problems: &mut Problems,
 ) -> Result<(), Mistake> {
-    let text = decode_text(bytes).map_err(|error| (0, error.to_string()))?;
+    let text = decode_text(bytes, None).checked().map_err(|error| (0, error.to_string()))?;
     let starts = LineStarts(std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect());
     let root = DeTable::parse(&text)
         .map_err(|error| (error.span().map_or(0, |span| starts.line(span.start)), error.message().to_owned()))?;
