@@ -6,12 +6,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, BatchLine, BatchResults, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
 use twin_small_file::{read_given_file, read_given_text, trusted_certificates};
 
 use crate::cli::ConnectionArgs;
-use crate::commands::doctor::UnixSeconds;
 use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, HANDOVER_RETRY_TIME, INSPECT_TIMEOUT, NODES_MAX, PROBE_TIMEOUT, TOKEN_BYTES_MAX};
 use crate::probes::{NodeProbes, ProbeOutcome};
@@ -67,11 +68,11 @@ pub(crate) struct RawResponse {
     /// The HTTP status, which may be an error.
     pub(crate) status: StatusCode,
     /// The `Date` header.
-    pub(crate) date: Option<String>,
+    pub(crate) date: Option<Timestamp>,
     /// The replica's maximum staleness in milliseconds, as in a [`SuccessResponse`].
     pub(crate) staleness_ms: Option<u64>,
     /// The local time at which the response arrived.
-    pub(crate) here: UnixSeconds,
+    pub(crate) here: Timestamp,
     /// The body, with invalid UTF-8 replaced.
     pub(crate) body: String,
 }
@@ -170,9 +171,10 @@ impl Client {
         }
         let response = self.rest.exchange(&Request::get(path).timeout(INSPECT_TIMEOUT))?;
         Ok(RawResponse {
-            here: UnixSeconds::here(),
+            #[allow(clippy::disallowed_methods, reason = "this clock is compared with others, and decides nothing")]
+            here: Timestamp::now(),
             status: response.status,
-            date: response.header("date").map(ToOwned::to_owned),
+            date: response.header("date").and_then(|date| DateTimeParser::new().parse_timestamp(date).ok()),
             staleness_ms: response.staleness_ms(),
             body: String::from_utf8_lossy(&response.body).into_owned(),
         })

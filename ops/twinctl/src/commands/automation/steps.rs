@@ -155,7 +155,7 @@ impl Trial {
 
     /// Sets the simulated time to `now`, and the site's UTC offset to the offset in `now`.
     fn set_time(&mut self, now: &Value) -> Option<()> {
-        let offset_s = chrono::DateTime::parse_from_rfc3339(now.as_str()?).ok()?.offset().local_minus_utc();
+        let offset_s = jiff::fmt::temporal::Pieces::parse(now.as_str()?).ok()?.to_numeric_offset()?.seconds();
         self.now = parse_time(now.as_str()?)?;
         self.snapshot.local_time = Some(LocalTime { at: self.now, offset_s });
         Some(())

@@ -1,6 +1,7 @@
 //! Formats a change and its counts as text.
 
-use chrono::{DateTime, Local, Utc};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use twin_api::changes::{Change, ChangeCounts};
 
 use crate::table::printable;
@@ -73,10 +74,10 @@ pub(super) fn describe(change: &Change) -> String {
         );
     }
 
-    let start = change.start_at.as_deref().and_then(|at| DateTime::parse_from_rfc3339(at).ok());
+    let start = change.start_at.as_deref().and_then(|at| at.parse::<Timestamp>().ok());
     let start = start.map_or_else(String::new, |at| {
-        let utc = at.with_timezone(&Utc).format("%F %T");
-        format!(" (start time {utc} UTC, local time {})", at.with_timezone(&Local).format("%F %T %:z"))
+        let local = at.to_zoned_datetime(TimeZone::system());
+        format!(" (start time {} UTC, local time {})", at.strftime("%F %T"), local.strftime("%F %T %:z"))
     });
 
     let prefetching = if change.prefetching == Some(true) { " (prefetching)" } else { "" };

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -11,7 +12,6 @@ use twin_client::http::Uri;
 use twin_small_file::{read_given_file, trusted_certificates};
 
 use super::finding::{DoctorFindings, FindingSeverity};
-use super::timestamp::UnixSeconds;
 use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, CERTIFICATE_DAYS_MIN, CONNECT_TIMEOUT};
 
@@ -22,7 +22,7 @@ pub(super) fn check(
     findings: &mut DoctorFindings,
     base: &str,
     ca: Option<&Path>,
-    here: UnixSeconds,
+    here: Timestamp,
 ) -> Result<(), CommandError> {
     if !base.starts_with("https:") {
         return Ok(());
@@ -50,7 +50,7 @@ pub(super) fn check(
         );
     };
 
-    let days = UnixSeconds(end.get() / 1000).since(here) / DAY_S;
+    let days = (end.get() / 1000 - here.as_second()) / DAY_S;
     if days >= CERTIFICATE_DAYS_MIN {
         return findings.fine("certificate", &format!("{whose} is the next to expire, in {days} days"));
     }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use twin_api::MissingCell;
 use twin_api::sites::{Gateway, GatewayStatus, Site, Sites};
 use twin_client::http::StatusCode;
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::load::MetricSums;
-use super::timestamp::{UnixSeconds, from_date_header, from_rfc3339};
 use crate::client::Client;
 use crate::commands::site_list::page_path;
 use crate::failure::CommandError;
@@ -29,20 +29,22 @@ fn is_connected(gateway: &Gateway) -> bool {
 
 /// Returns true if a gateway has reconnected recently without a restart: its session is new, but its process has a long
 /// uptime.
-fn came_back(gateway: &Gateway, now: Option<UnixSeconds>) -> bool {
-    let connected_at = gateway.connected_at.as_deref().and_then(from_rfc3339);
+fn came_back(gateway: &Gateway, now: Option<Timestamp>) -> bool {
+    let connected_at = gateway.connected_at.as_deref().and_then(|at| at.parse().ok());
     let (Some(now), Some(at), Some(status)) = (now, connected_at, &gateway.status) else { return false };
-    is_connected(gateway) && now.since(at) <= FLAP_CONNECTED_S_MAX && status.uptime_ms >= FLAP_UPTIME_MS_MIN
+    is_connected(gateway)
+        && now.duration_since(at).as_secs() <= FLAP_CONNECTED_S_MAX
+        && status.uptime_ms >= FLAP_UPTIME_MS_MIN
 }
 
 fn says(gateway: &Gateway, what: impl Fn(&GatewayStatus) -> bool) -> bool {
     is_connected(gateway) && gateway.status.as_ref().is_some_and(what)
 }
 
-fn certificate_ends_soon(gateway: &Gateway, now: Option<UnixSeconds>) -> bool {
-    let ends_at = gateway.certificate_ends_at.as_deref().and_then(from_rfc3339);
+fn certificate_ends_soon(gateway: &Gateway, now: Option<Timestamp>) -> bool {
+    let ends_at = gateway.certificate_ends_at.as_deref().and_then(|at| at.parse().ok());
     let (Some(now), Some(ends_at)) = (now, ends_at) else { return false };
-    ends_at.since(now) < CERTIFICATE_DAYS_MIN * 24 * 3600
+    now.duration_until(ends_at).as_secs() < CERTIFICATE_DAYS_MIN * 24 * 3600
 }
 
 fn is_full(gateway: &Gateway) -> bool {
@@ -86,7 +88,7 @@ pub(super) fn check(findings: &mut DoctorFindings, client: &Client, metrics: &Me
         sites.extend(page.sites);
         // A repeated cursor would loop forever.
         if page.next.is_none() || page.next == cursor {
-            break seen.date.as_deref().and_then(from_date_header);
+            break seen.date;
         }
         cursor = page.next;
     };

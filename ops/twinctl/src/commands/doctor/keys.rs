@@ -7,7 +7,6 @@ use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
 use super::finding::{DoctorFindings, FindingSeverity};
-use super::timestamp::{from_date_header, from_rfc3339};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::{KEYS_REFUSED_MIN, KEYS_REFUSED_WITHIN_S};
@@ -33,10 +32,10 @@ pub(super) fn check(findings: &mut DoctorFindings, client: &Client) -> Result<()
     };
     let page = Some(&seen).filter(|seen| seen.status == StatusCode::OK);
     let page = page.and_then(|seen| serde_json::from_str::<AuditLogPage>(&seen.body).ok());
-    let (Some(page), Some(now)) = (page, seen.date.as_deref().and_then(from_date_header)) else { return Ok(()) };
+    let (Some(page), Some(now)) = (page, seen.date) else { return Ok(()) };
     let mut sources: BTreeMap<String, u64> = BTreeMap::new();
     for AuditLogEntry { at, what, from, count } in page.entries {
-        let is_recent = from_rfc3339(&at).is_some_and(|at| now.since(at) <= KEYS_REFUSED_WITHIN_S);
+        let is_recent = at.parse().is_ok_and(|at| now.duration_since(at).as_secs() <= KEYS_REFUSED_WITHIN_S);
         if is_recent && matches!(&*what, "credential-refused" | "token-refused") {
             *sources.entry(from.unwrap_or_default()).or_default() += count.unwrap_or(1);
         }

@@ -16,7 +16,6 @@ mod runners;
 mod sinks;
 mod sites;
 mod survey;
-mod timestamp;
 
 use serde::Deserialize;
 use twin_client::http::StatusCode;
@@ -30,10 +29,8 @@ use crate::client::{Client, RawResponse};
 use crate::failure::CommandError;
 use crate::limits::CLOCK_SKEW_S_MAX;
 use crate::output::ResultPrinter;
-use timestamp::from_date_header;
 
 pub(crate) use self::link::meaning_of_tls;
-pub(crate) use timestamp::UnixSeconds;
 
 /// The remedy for a node whose disk is full.
 const MAKE_ROOM: &str = "free up space on the data directory's disk; writes resume automatically, without a restart";
@@ -125,7 +122,7 @@ fn metrics(client: &Client) -> String {
 /// Checks the node's clock skew. Correctness does not depend on clocks, but people read the timestamps. `whose`
 /// prefixes the finding.
 fn clock(findings: &mut DoctorFindings, whose: &str, seen: &RawResponse) -> Result<(), CommandError> {
-    let Some(there) = seen.date.as_deref().and_then(from_date_header) else {
+    let Some(there) = seen.date else {
         return findings.add(
             FindingSeverity::Warning,
             "clock",
@@ -134,7 +131,7 @@ fn clock(findings: &mut DoctorFindings, whose: &str, seen: &RawResponse) -> Resu
         );
     };
 
-    let ahead_s = there.0 - seen.here.0;
+    let ahead_s = there.as_second() - seen.here.as_second();
     if ahead_s.unsigned_abs() <= CLOCK_SKEW_S_MAX {
         return findings.fine("clock", &format!("{whose}within {CLOCK_SKEW_S_MAX} s of the local clock"));
     }
