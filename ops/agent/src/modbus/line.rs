@@ -1,12 +1,13 @@
 //! The byte stream of a bus.
 
 use std::io;
+use std::os::fd::OwnedFd;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout_at};
 use twin_transports::connector::connect_tcp;
 
-use super::serial::SerialPort;
+use super::serial;
 use super::settings::Transport;
 use crate::limits::MODBUS_INPUT_BYTES_MAX;
 
@@ -18,19 +19,22 @@ pub(super) struct Line {
     stream: Box<dyn Stream>,
     /// The bytes that were received and not processed yet.
     pub(super) input: Vec<u8>,
+    _serial_lock: Option<OwnedFd>,
 }
 
 impl Line {
     pub(super) async fn open(transport: &Transport) -> io::Result<Self> {
-        let stream: Box<dyn Stream> = match transport {
-            Transport::Tcp(host) | Transport::RtuOverTcp(host) => Box::new(connect_tcp(host).await?),
-            Transport::Serial(path, settings) => Box::new(SerialPort::open(path, *settings)?),
-        };
-        Ok(Self::new(stream))
+        match transport {
+            Transport::Tcp(host) | Transport::RtuOverTcp(host) => Ok(Self::new(Box::new(connect_tcp(host).await?))),
+            Transport::Serial(path, settings) => {
+                let lock = serial::lock(path)?;
+                Ok(Self { _serial_lock: Some(lock), ..Self::new(Box::new(serial::open(path, *settings)?)) })
+            }
+        }
     }
 
     pub(super) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, input: Vec::new() }
+        Self { stream, input: Vec::new(), _serial_lock: None }
     }
 
     pub(super) async fn send(&mut self, frame: &[u8], deadline: Instant) -> io::Result<()> {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serial2_tokio::{Parity, StopBits};
+
 use super::serial::SerialSettings;
 use crate::limits::MODBUS_TIMEOUT;
 use crate::maps::duration;
@@ -38,7 +40,7 @@ impl LinkSettings {
         };
 
         // The defaults of the Modbus specification.
-        let serial = SerialSettings { baud: 19_200, is_odd: Some(false), has_two_stop_bits: false };
+        let serial = SerialSettings { baud: 19_200, parity: Parity::Even, stop_bits: StopBits::One };
         let mut transport = match address.split_once(':') {
             Some(("tcp", host)) if host.len() > 2 && host.starts_with("//") => Transport::Tcp(with_port(&host[2..])),
             Some(("rtu+tcp", host)) if host.len() > 2 && host.starts_with("//") => {
@@ -63,10 +65,11 @@ impl LinkSettings {
                     line.baud =
                         value.parse().ok().filter(|baud| *baud >= 300).ok_or("baud must be a number such as 9600")?;
                 }
-                ("parity", "none" | "even" | "odd", Transport::Serial(_, line)) => {
-                    line.is_odd = (value != "none").then(|| value == "odd");
-                }
-                ("stop", "1" | "2", Transport::Serial(_, line)) => line.has_two_stop_bits = value == "2",
+                ("parity", "none", Transport::Serial(_, line)) => line.parity = Parity::None,
+                ("parity", "even", Transport::Serial(_, line)) => line.parity = Parity::Even,
+                ("parity", "odd", Transport::Serial(_, line)) => line.parity = Parity::Odd,
+                ("stop", "1", Transport::Serial(_, line)) => line.stop_bits = StopBits::One,
+                ("stop", "2", Transport::Serial(_, line)) => line.stop_bits = StopBits::Two,
                 _ => {
                     return Err(format!(
                         "invalid option {name}={value}: valid options are timeout and pause, for rtu+tcp also confirm=yes|no, \
