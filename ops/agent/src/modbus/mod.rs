@@ -1,7 +1,6 @@
 //! The Modbus driver: polls units according to a register map, and writes desired values.
 //!
-//! - `map`, `settings` and `register` parse the map. `decimal` scales values exactly, and `validity` distinguishes
-//!   readings from fault codes;
+//! - `map`, `settings` and `register` parse the map, and `validity` distinguishes readings from fault codes;
 //! - `link` matches responses to requests, `frame` encodes and decodes them, and `line` carries them over TCP or
 //!   `serial`;
 //! - without I/O, `polls` chooses the next `block` of a unit, `schedule` shares a bus among units and detects offline
@@ -10,7 +9,6 @@
 //!   runs.
 
 mod block;
-mod decimal;
 mod driver;
 mod frame;
 mod line;

@@ -1,15 +1,20 @@
 //! A line of a register map, such as `holding 768 i16 scale=0.1 write`, and the conversion of its values.
+//!
+//! Values are scaled in decimal. In binary floating point, `3 * 0.1` is not `0.3`, and a written value would never
+//! count as applied.
 
 use std::time::Duration;
 
+use rust_decimal::Decimal;
 use serde_json::Value;
 
-use super::decimal::Decimal;
 use super::validity::{Validity, parse_range};
 use crate::maps::duration;
 
 /// The largest integer that a twin holds. Larger ones are reported as strings.
 const INTEGER_MAX: i128 = (1 << 52) - 1;
+/// The magnitude from which a float is not a plausible measurement.
+const FLOAT_MAX: f64 = i128::MAX as f64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Table {
@@ -157,7 +162,7 @@ impl Register {
 
     fn set(&mut self, option: &str) -> Result<(), String> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let number = || value.parse::<Decimal>().map_err(|_| format!("{name} needs a number such as 0.1"));
+        let number = || Decimal::from_str_exact(value).map_err(|_| format!("{name} needs a number such as 0.1"));
         match (name, value) {
             ("write", "" | "multiple") => (self.is_writable, self.writes_multiple) = (true, !value.is_empty()),
             ("enforce", "") => self.is_enforced = true,
@@ -169,15 +174,15 @@ impl Register {
                 (self.swaps_words, self.swaps_bytes) = (value.starts_with(['C', 'D']), value.starts_with(['B', 'D']));
             }
             ("scale", _) => {
-                self.scale = number()?;
+                self.scale = number()?.normalize();
                 self.validity.has_scale = true;
             }
             ("invalid", _) => self.validity.add_invalid(value, self.format, self.width)?,
             ("valid", _) => self.validity.range = Some(parse_range(value)?),
             ("offset", _) => self.offset = number()?,
-            ("deadband", _) => self.deadband = number()?.to_f64(),
-            ("min", _) => self.min = number()?.to_f64(),
-            ("max", _) => self.max = number()?.to_f64(),
+            ("deadband", _) => self.deadband = nearest_float(number()?),
+            ("min", _) => self.min = nearest_float(number()?),
+            ("max", _) => self.max = nearest_float(number()?),
             _ => {
                 return Err(format!(
                     "unknown option {option:?}: valid options are scale, offset, order=ABCD|CDAB|BADC|DCBA, deadband, every, write, \
@@ -215,8 +220,8 @@ impl Register {
         let unused = 64 - 16 * u32::from(self.width);
         let raw = match self.format {
             Format::Bit(bit) => return Ok((bits >> bit & 1 == 1).into()),
-            Format::Unsigned => Decimal::whole(bits.into()),
-            Format::Signed => Decimal::whole(((bits << unused).cast_signed() >> unused).into()),
+            Format::Unsigned => Decimal::from(bits),
+            Format::Signed => Decimal::from((bits << unused).cast_signed() >> unused),
             Format::Float => {
                 // Use the shortest decimal form, so that 0.1 in an f32 is not reported as 0.10000000149.
                 let text = if self.width == 2 {
@@ -224,24 +229,29 @@ impl Register {
                 } else {
                     f64::from_bits(bits).to_string()
                 };
-                text.parse().map_err(|_| {
-                    format!(
-                        "{:e} is not a plausible measurement: check the sensor, and the register's type and byte order",
-                        text.parse().unwrap_or(f64::NAN)
-                    )
-                })?
+                let float: f64 = text.parse().unwrap_or(f64::NAN);
+                match Decimal::from_str_exact(&text) {
+                    Ok(raw) => raw,
+                    // The float needs more than a decimal's 28 digits.
+                    Err(_) if float.abs() < FLOAT_MAX => {
+                        return Ok((float * nearest_float(self.scale) + nearest_float(self.offset)).into());
+                    }
+                    Err(_) => {
+                        return Err(format!(
+                            "{float:e} is not a plausible measurement: check the sensor, and the register's type and byte order"
+                        ));
+                    }
+                }
             }
         };
 
-        let value = raw
-            .scaled(self.scale, self.offset)
-            .or_else(|| self.is_unscaled().then_some(raw))
-            .ok_or("the scaled value is out of range")?;
+        let value = raw.checked_mul(self.scale).and_then(|product| product.checked_add(self.offset));
+        let value = value.ok_or("the scaled value is out of range")?;
 
-        Ok(match value.to_integer() {
+        Ok(match integer(value) {
             Some(integer) if integer.abs() <= INTEGER_MAX => (integer as i64).into(),
             Some(integer) if self.format != Format::Float => integer.to_string().into(),
-            _ => value.to_f64().into(),
+            _ => nearest_float(value).into(),
         })
     }
 
@@ -260,17 +270,13 @@ impl Register {
         }
 
         let bits = if self.format == Format::Float {
-            let raw = (number - self.offset.to_f64()) / self.scale.to_f64();
+            let raw = (number - nearest_float(self.offset)) / nearest_float(self.scale);
             // Rounding to 15 digits removes the error of the division.
             let raw = if self.is_unscaled() { raw } else { format!("{raw:.14e}").parse().unwrap_or(raw) };
             Some(if self.width == 2 { (raw as f32).to_bits().into() } else { raw.to_bits() })
         } else {
-            number
-                .to_string()
-                .parse::<Decimal>()
-                .ok()
-                .and_then(|number| number.unscaled(self.scale, self.offset))
-                .map(|raw| raw as u64)
+            let unscaled = |number: Decimal| integer(number.checked_sub(self.offset)?.checked_div(self.scale)?);
+            Decimal::from_str_exact(&number.to_string()).ok().and_then(unscaled).map(|raw| raw as u64)
         };
 
         let words = bits
@@ -298,6 +304,15 @@ impl Register {
         }
         words
     }
+}
+
+fn integer(number: Decimal) -> Option<i128> {
+    number.is_integer().then(|| number.normalize().mantissa())
+}
+
+/// Converts through text, which rounds correctly for any number of digits.
+pub(super) fn nearest_float(number: Decimal) -> f64 {
+    number.to_string().parse().unwrap_or(f64::NAN)
 }
 
 fn parse_address(table: Table, text: &str) -> Result<u16, String> {
@@ -330,6 +345,10 @@ mod tests {
             ("f32", &[0x3dcc, 0xcccd], json!(0.1)),
             ("f32 order=DCBA scale=0.1", &[0, 0x4040], json!(0.3)),
             ("f64", &[0x3ff8, 0, 0, 0], json!(1.5)),
+            ("f64", &[0x3fd3, 0x3333, 0x3333, 0x3334], json!(0.300_000_000_000_000_04)),
+            ("f32", &[0, 1], json!(1e-45)),
+            ("f32", &[0x7149, 0xf2ca], json!(1e30)),
+            ("i16 scale=0.50", &[4], json!(2)),
         ] {
             assert_eq!(register(line).decode(words), Ok(value.clone()), "{line}");
             assert_eq!(register(line).encode(&value).as_deref(), Ok(words), "{line}");

@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use rust_decimal::Decimal;
 use serde_json::Value;
 
-use super::decimal::Decimal;
-use super::register::Format;
+use super::register::{Format, nearest_float};
 
 /// The valid values of a register.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +64,9 @@ impl Validity {
 
 /// Parses `LOW..HIGH`, where one bound may be missing.
 pub(super) fn parse_range(text: &str) -> Result<RangeInclusive<f64>, String> {
-    let bound = |text: &str, open| if text.is_empty() { Some(open) } else { text.parse().ok().map(Decimal::to_f64) };
+    let bound = |text: &str, open| {
+        if text.is_empty() { Some(open) } else { Decimal::from_str_exact(text).ok().map(nearest_float) }
+    };
     let bounds = text.split_once("..").filter(|_| text != ".." && !text.contains("..."));
     let range = bounds.and_then(|(low, high)| Some(bound(low, f64::MIN)?..=bound(high, f64::MAX)?));
     range.filter(|range| !range.is_empty()).ok_or_else(|| format!("valid needs a range such as -50..60, not {text:?}"))
