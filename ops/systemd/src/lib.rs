@@ -1,6 +1,7 @@
 //! Sends notifications by systemd's protocol: datagrams to the socket that `NOTIFY_SOCKET` names.
 //!
-//! The crate `sd-notify` supports no abstract sockets, and its sends can block without a timeout.
+//! The crate `sd-notify` opens a socket for each message, so the watchdog would kill a node that has run out of file
+//! descriptors. It also supports no abstract sockets, and its sends can block without a timeout.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;

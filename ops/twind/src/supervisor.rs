@@ -25,9 +25,8 @@ impl SystemdNotifier {
     /// Reads the settings from the environment. An unreachable socket causes a warning, and does not prevent the start.
     pub(crate) fn from_environment() -> Self {
         let socket = NotifySocket::from_environment(SEND_TIMEOUT);
-        let text = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let every = ping_every(text("WATCHDOG_USEC").as_deref(), text("WATCHDOG_PID").as_deref(), std::process::id());
-        Self { ping_every: every.filter(|_| socket.is_enabled()), socket }
+        let timeout = sd_notify::watchdog_enabled().filter(|_| socket.is_enabled());
+        Self { ping_every: timeout.map(|timeout| timeout / PINGS_PER_TIMEOUT), socket }
     }
 
     /// Reports that the node is serving and can commit writes.
@@ -90,30 +89,5 @@ impl SystemdNotifier {
             }
             self.socket.notify("WATCHDOG=1");
         }
-    }
-}
-
-/// The ping interval for a watchdog timeout of `usec`. `None` if the watchdog is disabled, or if `pid` names another
-/// process.
-fn ping_every(usec: Option<&str>, pid: Option<&str>, own_pid: u32) -> Option<Duration> {
-    let is_ours = pid.is_none_or(|pid| pid.parse() == Ok(own_pid));
-    let usec = usec?.parse().ok().filter(|usec| *usec > 0)?;
-    is_ours.then(|| Duration::from_micros(usec) / PINGS_PER_TIMEOUT)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_ping_interval_is_a_third_of_the_timeout_unless_another_process_is_watched() {
-        let second = Some(Duration::from_secs(1));
-        assert_eq!(ping_every(Some("3000000"), None, 7), second);
-        assert_eq!(ping_every(Some("3000000"), Some("7"), 7), second);
-        assert_eq!(ping_every(Some("3000000"), Some("8"), 7), None);
-        for usec in ["", "0", "-1", "soon"] {
-            assert_eq!(ping_every(Some(usec), None, 7), None, "{usec:?}");
-        }
-        assert_eq!(ping_every(None, None, 7), None);
     }
 }
