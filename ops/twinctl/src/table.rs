@@ -1,6 +1,6 @@
 //! Formats plain-text tables, and sanitises text for terminals.
 
-use std::fmt::Write as _;
+use unicode_width::UnicodeWidthStr as _;
 
 /// Replaces terminal control characters in untrusted text, such as names and messages from gateways and devices.
 pub(crate) fn printable(text: &str) -> String {
@@ -13,8 +13,8 @@ pub(crate) fn steers_terminal(c: char) -> bool {
     c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Maximum column width. A longer cell shifts only the rest of its own row.
-const ALIGNED_CHARS_MAX: usize = 64;
+/// Maximum column width. A longer cell shifts only the rest of its own row, which table libraries cannot do.
+const COLUMN_WIDTH_MAX: usize = 64;
 
 /// Rows under a heading, in columns as wide as their widest cell.
 #[derive(Debug)]
@@ -37,21 +37,15 @@ impl TextTable {
     pub(crate) fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column).map(|cell| cell.chars().count()));
-            cells.filter(|chars| *chars <= ALIGNED_CHARS_MAX).max()
+            let cells = self.rows.iter().filter_map(|row| row.get(column).map(|cell| cell.width()));
+            cells.filter(|width| *width <= COLUMN_WIDTH_MAX).max()
         };
         let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-        let mut text = String::new();
-        for row in &self.rows {
-            let mut line = String::new();
-            for (cell, width) in row.iter().zip(&widths) {
-                // Writing to a string does not fail.
-                let _ = write!(line, "{cell:<width$}  ");
-            }
-            text.push_str(line.trim_end());
-            text.push('\n');
-        }
-        text
+        let padded =
+            |(cell, width): (&String, &usize)| cell.clone() + &" ".repeat(width.saturating_sub(cell.width()) + 2);
+        let line =
+            |row: &Vec<String>| row.iter().zip(&widths).map(padded).collect::<String>().trim_end().to_owned() + "\n";
+        self.rows.iter().map(line).collect()
     }
 }
 
@@ -64,7 +58,8 @@ mod tests {
         let mut table = TextTable::new(&["NAME", "STATE"]);
         table.row(["gateway-10".to_owned(), "up".to_owned()]);
         table.row(["é".to_owned(), String::new()]);
-        assert_eq!(table.render(), "NAME        STATE\ngateway-10  up\né\n");
+        table.row(["東京".to_owned(), "up".to_owned()]);
+        assert_eq!(table.render(), "NAME        STATE\ngateway-10  up\né\n東京        up\n");
     }
 
     #[test]
