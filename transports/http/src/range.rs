@@ -26,7 +26,7 @@ impl ByteRange {
         let range = range.filter(|_| if_range.into_iter().all(|tag| tag == etag.as_bytes()))?;
         let bytes = parse(str::from_utf8(range).ok()?, size_bytes)?;
         Some(if bytes.is_empty() {
-            Self { bytes: 0..0, content_range: format!("bytes */{size_bytes}") }
+            Self { bytes, content_range: format!("bytes */{size_bytes}") }
         } else {
             Self { content_range: format!("bytes {}-{}/{size_bytes}", bytes.start, bytes.end - 1), bytes }
         })
@@ -34,22 +34,10 @@ impl ByteRange {
 }
 
 fn parse(header: &str, size: u64) -> Option<Range<u64>> {
-    let (_, range) = header.split_once('=').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
-    Some(match range.trim_ascii().split_once('-')? {
-        // A suffix range of an empty representation is satisfiable, but no `Content-Range` can describe it, so the
-        // range is ignored.
-        ("", suffix) => size.saturating_sub(number(suffix).filter(|suffix| *suffix == 0 || size > 0)?)..size,
-        (first, "") => number(first)?..size,
-        (first, last) => {
-            let first = number(first)?;
-            first..number(last).filter(|last| *last >= first)?.saturating_add(1).min(size)
-        }
-    })
-}
-
-/// Parses decimal digits, and saturates on overflow.
-fn number(text: &str) -> Option<u64> {
-    (!text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().unwrap_or(u64::MAX))
+    let ranges = http_range_header::parse_range_header(header).ok().filter(|ranges| ranges.len() == 1)?;
+    let Ok(satisfiable) = ranges.validate(size) else { return Some(0..0) };
+    // The list is empty for a suffix of an empty representation, which no `Content-Range` can describe.
+    satisfiable.first().map(|range| *range.start()..range.end() + 1)
 }
 
 #[cfg(test)]
