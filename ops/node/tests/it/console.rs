@@ -38,15 +38,21 @@ async fn console_files_are_served_compressed_and_with_a_strict_content_security_
         client.send_bare("GET", &path, &known, None).expect(304);
 
         let gzipped = client.send_bare("GET", &path, &[("Accept-Encoding", "br, gzip"), known[0]], None).expect(200);
-        assert_eq!([gzipped.header("content-encoding"), gzipped.header("vary")], [Some("gzip"), Some("Accept-Encoding")]);
+        assert_eq!(
+            [gzipped.header("content-encoding"), gzipped.header("vary")],
+            [Some("gzip"), Some("Accept-Encoding")]
+        );
         assert_eq!(gunzip(&gzipped.body), file.body, "{path}");
-        client.send_bare("GET", &path, &[("Accept-Encoding", "gzip"), ("If-None-Match", gzipped.etag())], None).expect(304);
+        client
+            .send_bare("GET", &path, &[("Accept-Encoding", "gzip"), ("If-None-Match", gzipped.etag())], None)
+            .expect(304);
         client.send_bare("GET", &path, &[("Accept-Encoding", "gzip;q=0"), known[0]], None).expect(304);
         bytes += gzipped.body.len();
 
         let text = String::from_utf8(file.body).unwrap();
         assert!(!text.contains("innerHTML"), "{path}: texts become markup");
-        let names = text.split(['"', '\'']).filter_map(|text| text.strip_prefix("console/").or(text.strip_prefix("./")));
+        let names =
+            text.split(['"', '\'']).filter_map(|text| text.strip_prefix("console/").or(text.strip_prefix("./")));
         let is_asset = |name: &&str| matches!(name.rsplit_once('.'), Some((_, "js" | "css")));
         wanted.extend(names.filter(is_asset).map(|name| format!("/console/{name}")));
     }

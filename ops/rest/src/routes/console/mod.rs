@@ -2,8 +2,6 @@
 
 pub(crate) mod codes;
 pub(crate) mod files;
-mod minify;
-mod script;
 pub(crate) mod sessions;
 
 use crate::route::Route;

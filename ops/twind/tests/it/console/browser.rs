@@ -181,8 +181,7 @@ impl Browser {
 
     /// Waits until the page's event stream is open.
     pub fn is_live(&self) {
-        let script =
-            "return import(new URL('console/console.js', location)).then(modules => modules.default.live.isLive())";
+        let script = "return import(new URL('console/live.js', location)).then(live => live.isLive())";
         wait_for("the event stream is open", || self.run(script), |is_live| *is_live == true);
     }
 

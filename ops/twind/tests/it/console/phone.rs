@@ -102,7 +102,7 @@ fn three_taps_acknowledge_an_alarm_in_each_language_and_a_mail_scanner_does_not(
         browser.shows(&format!("{}\u{a0}°C", language.number(-9.25, Some(1))));
         for count in ["0", "1", "2", "1000000"] {
             let script = format!(
-                "return import('./console/console.js').then(all => all.default.words.t('{{count}} devices', {{ count: '{count}' }}))"
+                "return import('./console/words.js').then(words => words.t('{{count}} devices', {{ count: '{count}' }}))"
             );
             assert_eq!(browser.run(&script), language.say("{count} devices", &[("count", count)]));
         }

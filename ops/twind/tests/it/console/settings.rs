@@ -17,7 +17,11 @@ fn open_settings(browser: &Browser, node: &Twind) {
 
 /// Calls a function that one of the console's modules exports, and returns the result.
 fn call(browser: &Browser, script: &str) -> Value {
-    browser.run(&format!("return import('./console/console.js').then(({{ default: modules }}) => {script})"))
+    browser.run(&format!(
+        "const load = async name => [name, await import(`./console/${{name}}.js`)];
+        const names = ['audit-words', 'parts', 'sentences', 'ticks', 'words'];
+        return Promise.all(names.map(load)).then(Object.fromEntries).then(modules => {script})"
+    ))
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     let parts = ["", "a", "=", "－", ";", ",", "|", "\t", "\n", " ", "'", "\""];
     let texts: Vec<String> =
         parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))).collect();
-    // The console's bundle does not expose the private function `cell`, so run the module's source directly.
+    // The module does not export the function `cell`, so run its source directly.
     let module = include_str!("../../../../console/csv.js").replace("export ", "");
     let cells = browser.run(&format!("{module}\nreturn {}.map(cell)", json!(texts)));
     assert_eq!(cells, json!(texts.iter().map(|text| twin_table_file::csv_field(text)).collect::<Vec<_>>()));
