@@ -1,5 +1,6 @@
 //! Tests the recovery of a further cell that has lost two of its three nodes, from the replica on the third node.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use twin_changes::{ChangeError, Changes, PauseReason};
@@ -92,10 +93,7 @@ async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
     let open = |directory: &tempfile::TempDir| Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let (own, empty) = (open(lacking), tempfile::tempdir().unwrap());
     let refused = StoredCells::open(&own, &[]).await.err().unwrap();
-    assert!(
-        matches!(&refused, RecoveryError::CellsMissing { cells } if cells.starts_with("cell berlin (on n1")),
-        "{refused}"
-    );
+    assert_matches!(&refused, RecoveryError::CellsMissing { cells } if cells.starts_with("cell berlin (on n1"));
     assert!(matches!(StoredCells::open(&own, &[open(&empty)]).await, Err(RecoveryError::OtherCluster { number: 1 })));
     let (others, mut families) = ([open(having)], Vec::new());
     let cells = StoredCells::open(&own, &others).await.unwrap().unwrap();
@@ -138,7 +136,7 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
         .await;
     // A CPU-starved node may not respond in time, in which case its replica is not found.
     let refused = recover(&first, "n3").await;
-    assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
+    assert_matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_)));
 
     // While partitioned, n1 misses four changes: an update, a new twin, the deletion of a twin whose id another site
     // then reuses, and a site's move into the cell.
@@ -150,7 +148,7 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     let version = async |cells: &[CellHandle], id| document(ask(cells, id, || TwinCommand::Read).await).desired_version;
     let (of_label, of_late) = (version(ahead, "label").await, version(ahead, "late").await);
     let deleted = ask(ahead, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
-    assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+    assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
     make(present, "passes", &default).await.unwrap();
     give(present, &coming, &old[0]).await;
     let (number, mut lost) = (old[0].id(), Vec::new());
@@ -169,7 +167,7 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     first[1].registry().hold_moves(None);
 
     let refused = recover(&first, "n3").await;
-    assert!(matches!(refused, Err(CellChangeError::NoCopy(_))), "{refused:?}");
+    assert_matches!(refused, Err(CellChangeError::NoCopy(_)));
     let (begun, is_old) = (Instant::now(), || first[0].registry().cell_named("berlin").unwrap() == Some(number));
     // Retry until n1 responds in time. If a successful response is lost, the retry is refused, so also stop once the
     // cell's group has been replaced.

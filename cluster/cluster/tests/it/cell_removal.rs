@@ -1,5 +1,7 @@
 //! Deletion of sites in further cells, and removal of those cells.
 
+use std::assert_matches;
+
 use twin_cluster::{CellChangeError, CellHandle, FIRST_CELL};
 use twin_cluster_harness::cells::{add_cell, ask, make, make_site, put};
 use twin_cluster_harness::moves::led;
@@ -47,7 +49,7 @@ async fn deleting_a_site_of_a_further_cell_preserves_version_floors_and_disabled
     let epoch = led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch;
 
     delete_site(&berlin, &site).await;
-    assert!(matches!(ask(&first, "label", || TwinCommand::Read).await, Err(Refusal::NotFound { .. })));
+    assert_matches!(ask(&first, "label", || TwinCommand::Read).await, Err(Refusal::NotFound { .. }));
     let again = document(make(&first, "label", &default).await).desired_version;
     assert!(again > version, "{again} follows {version}");
     assert_eq!(first[0].mqtt_devices().device_credentials(&twin("stolen")), Ok(locked_out));
@@ -57,7 +59,7 @@ async fn deleting_a_site_of_a_further_cell_preserves_version_floors_and_disabled
     assert!(led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
     assert_eq!(make(&berlin, "label", &site).await, Err(Refusal::OtherSite { site: default }));
     let refused = make(&berlin, "stolen", &site).await;
-    assert!(matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("is disabled")), "{refused:?}");
+    assert_matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("is disabled"));
 
     // A site that the registry placed in the cell, but that was never created there, can be deleted too.
     let begun = SiteId::new("begun").unwrap();
@@ -88,7 +90,7 @@ async fn empty_cell_is_removed_even_from_an_offline_node_and_its_number_is_not_r
     let version = document(ask(&berlin, "label", || TwinCommand::Read).await).desired_version;
     let refused = remove(&first, "berlin").await;
     let says_how = |why: &str| why.contains("store-17") && why.contains("site move --all-from berlin");
-    assert!(matches!(&refused, Err(CellChangeError::NotEmpty(why)) if says_how(why)), "{refused:?}");
+    assert_matches!(&refused, Err(CellChangeError::NotEmpty(why)) if says_how(why));
     delete_site(&berlin, &site).await;
     drop(berlin);
 
@@ -96,7 +98,7 @@ async fn empty_cell_is_removed_even_from_an_offline_node_and_its_number_is_not_r
     three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
     let present: Vec<CellHandle> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
     // `NotFound` means that the first attempt succeeded, but its response was lost.
-    assert!(matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. })));
+    assert_matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. }));
     let has_none =
         |node: &CellHandle| node.node().stored_groups() == [FIRST_CELL] && !node.node().has_replica_of(number);
     until("its files are gone", || present.iter().all(has_none)).await;
@@ -105,7 +107,7 @@ async fn empty_cell_is_removed_even_from_an_offline_node_and_its_number_is_not_r
         Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
         placed => Ok(placed),
     });
-    assert!(matches!(placed.await, Err(Refusal::Invalid { .. })));
+    assert_matches!(placed.await, Err(Refusal::Invalid { .. }));
     drop((first, present));
     three.restart(away).await;
     three.wires.heal();

@@ -1,5 +1,7 @@
 //! Several cells on the same nodes. Their Raft groups share only the links between the nodes.
 
+use std::assert_matches;
+
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site, parts, put};
 use twin_cluster_harness::nodes::{Three, value};
@@ -59,13 +61,13 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let (default, site) = (SiteId::default_site(), SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
     let refused = first[leader(&first, |_| true).await].sites().put_site(&site, EnrolmentPolicy::Open).await;
-    assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::Unavailable { .. }));
 
     // A twin id that exists in one cell cannot be used to create a twin in the other cell.
     make(&berlin, "theirs", &site).await.unwrap();
     assert_eq!(make(&first, "theirs", &default).await, Err(Refusal::OtherSite { site: site.clone() }));
     let read = first[leader(&first, |_| true).await].call(&twin("theirs"), TwinCommand::Read, 10).await;
-    assert!(matches!(read, Err(Refusal::Unavailable { .. })), "never `not found`: {read:?}");
+    assert_matches!(read, Err(Refusal::Unavailable { .. }), "never `not found`: {read:?}");
     make(&first, "ours", &default).await.unwrap();
     assert_eq!(make(&berlin, "ours", &site).await, Err(Refusal::OtherSite { site: default.clone() }));
 
@@ -73,7 +75,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     make(&first, "passes", &default).await.unwrap();
     let before = document(ask(&first, "passes", || TwinCommand::Read).await).desired_version;
     let deleted = ask(&first, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
-    assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+    assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
     let after = document(make(&berlin, "passes", &site).await).desired_version;
     assert!(after > before, "{after} follows {before}");
 

@@ -1,5 +1,7 @@
 //! Changes with an idempotency key, end to end through grain, committer and storage.
 
+use std::assert_matches;
+
 use twin_cluster::ClusterOptions;
 use twin_cluster_harness::world::{World, twin};
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
@@ -64,7 +66,7 @@ async fn idempotency_key_survives_eviction_a_leader_change_and_a_restart() {
     let again = send(&world, "k", 1).await.unwrap();
     assert_eq!((again.replayed, &again.outcome), (true, &first.outcome));
     let refused = send(&world, "k", 3).await;
-    assert!(matches!(refused, Err(Refusal::KeyReused { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::KeyReused { .. }));
     assert_eq!(world.read("label").await.unwrap().desired_version.get(), 3);
 }
 

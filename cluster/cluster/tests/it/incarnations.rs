@@ -1,5 +1,7 @@
 //! Twins that are created, deleted and recreated.
 
+use std::assert_matches;
+
 use twin_cluster::{EnrolmentPolicy, FIRST_CELL, TwinQuery};
 use twin_cluster_harness::world::{World, put, twin};
 use twin_core::command::{Precondition, TwinCommand};
@@ -15,7 +17,7 @@ async fn recreated_twin_starts_above_the_versions_of_its_previous_incarnation() 
     let first = world.put("label").await;
     assert_eq!((first.desired_version.get(), first.incarnation.get()), (1, 1));
     world.cluster.call(&twin("label"), TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
-    assert!(matches!(world.read("label").await, Err(Refusal::NotFound { .. })));
+    assert_matches!(world.read("label").await, Err(Refusal::NotFound { .. }));
 
     let world = world.restart().await;
     let second = world.put("label").await;
@@ -56,7 +58,7 @@ async fn credentials_that_race_with_deregistration_are_deleted_with_the_device()
         let (registered, deleted) =
             tokio::join!(devices.set_device_credentials(&lamp, keys), world.cluster.call(&lamp, delete, 0));
         deleted.unwrap();
-        assert!(matches!(registered, Ok(()) | Err(Refusal::NotFound { .. })), "{registered:?}");
+        assert_matches!(registered, Ok(()) | Err(Refusal::NotFound { .. }));
     }
     let World { directory, cluster } = world;
     cluster.node().shutdown().await;
@@ -93,15 +95,15 @@ async fn paged_listing_has_created_twins_and_omits_deleted_ones() {
 async fn an_invalid_cursor_and_an_unknown_site_are_refused() {
     let world = World::new().await;
     let query = TwinQuery { site: None, after: Some("nonsense".into()), limit: 10 };
-    assert!(matches!(world.cluster.list_twins(query).await, Err(Refusal::Invalid { .. })));
+    assert_matches!(world.cluster.list_twins(query).await, Err(Refusal::Invalid { .. }));
     let unknown = SiteId::new("nowhere").unwrap();
     let query = TwinQuery { site: Some(unknown.clone()), after: None, limit: 10 };
-    assert!(matches!(world.cluster.list_twins(query).await, Err(Refusal::SiteNotFound { .. })));
+    assert_matches!(world.cluster.list_twins(query).await, Err(Refusal::SiteNotFound { .. }));
     let mut command = put(Precondition::None);
     if let TwinCommand::Put { site, .. } = &mut command {
         *site = Some(unknown);
     }
-    assert!(matches!(world.cluster.call(&twin("x"), command, 0).await, Err(Refusal::SiteNotFound { .. })));
+    assert_matches!(world.cluster.call(&twin("x"), command, 0).await, Err(Refusal::SiteNotFound { .. }));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -122,6 +124,6 @@ async fn sites_and_gateways_survive_a_restart_and_a_duplicate_gateway_is_refused
     let other = twin_core::ids::GatewayName::new("bs-2").unwrap();
     assert_eq!(world.cluster.sites().add_gateway(&site, &other, None).await.unwrap().product_key, made.product_key);
     world.cluster.sites().remove_gateway(&site, &name).await.unwrap();
-    assert!(matches!(world.cluster.sites().remove_gateway(&site, &name).await, Err(Refusal::GatewayNotFound { .. })));
+    assert_matches!(world.cluster.sites().remove_gateway(&site, &name).await, Err(Refusal::GatewayNotFound { .. }));
     assert_eq!(world.cluster.sites().sites(None, 10).await.unwrap().sites.len(), 2);
 }

@@ -1,5 +1,6 @@
 //! Work in flight when a node loses its leadership.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
@@ -135,7 +136,7 @@ async fn partition_leader_during_deletion(three: &Three) -> bool {
     three.wires.set_weather(NetworkImpairment::default());
     three.wires.heal();
     three.whole().await;
-    assert!(matches!(answer, Ok(()) | Err(Refusal::Unavailable { .. })), "{answer:?}");
+    assert_matches!(answer, Ok(()) | Err(Refusal::Unavailable { .. }));
     answer.is_err()
 }
 

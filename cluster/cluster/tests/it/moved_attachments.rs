@@ -1,5 +1,7 @@
 //! Tests gateway attachments to twins that are deleted, recreated in other sites, and moved between cells.
 
+use std::assert_matches;
+
 use twin_cluster_harness::cells::{add_cell, leader};
 use twin_cluster_harness::moves::{Cells, new_site};
 use twin_cluster_harness::nodes::Three;
@@ -59,7 +61,7 @@ async fn attachment_numbers_rise_across_deletions_site_changes_moves_and_failove
             *history = IdHistory { owner: Some(owner), attachment, desired_version };
             if random.below(2) == 0 {
                 let deleted = cells.ask(site, &id, || TwinCommand::Delete { precondition: Precondition::None }).await;
-                assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+                assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
                 history.owner = None;
             }
         }

@@ -1,5 +1,6 @@
 //! Site moves between cells, while the nodes involved stop or lose their leaderships.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use twin_cluster::event_ring::ObserverEvent;
@@ -37,7 +38,7 @@ async fn moved_site_keeps_its_twins_gateways_device_list_and_twin_history() {
     make(&cells.first, "gone", &site).await.unwrap();
     let version_before = cells.version(&site, "gone").await;
     let deleted = ask(&cells.first, "gone", || TwinCommand::Delete { precondition: Precondition::None }).await;
-    assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+    assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
     let gateway = GatewayName::new("g1").unwrap();
     led(&cells.first, async |leads| match leads.sites().add_gateway(&site, &gateway, None).await {
         // The first attempt succeeded, but its response was lost.
@@ -71,7 +72,7 @@ async fn moved_site_keeps_its_twins_gateways_device_list_and_twin_history() {
         let history = led(here, async |leads| leads.history(&twin("label-7"), None).await).await;
         assert_eq!(history.iter().map(|entry| entry.version).collect::<Vec<_>>(), [of_seven.version]);
         let answer = cells.ask(&site, "gone", || TwinCommand::Read).await;
-        assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
+        assert_matches!(answer, Err(Refusal::NotFound { .. }));
         // The other cell does not have the site, and answers with a retryable refusal instead of "not found".
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), TwinCommand::Read, 10).await;
@@ -84,8 +85,9 @@ async fn moved_site_keeps_its_twins_gateways_device_list_and_twin_history() {
     // The observer gets only the markers of the site's departure and return. Its stream ends early if the leadership
     // has moved.
     while let Ok(Ok(heard)) = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await {
-        assert!(
-            matches!(heard.event, ObserverEvent::Departure { is_deleted: false, .. } | ObserverEvent::Arrival(_)),
+        assert_matches!(
+            heard.event,
+            ObserverEvent::Departure { is_deleted: false, .. } | ObserverEvent::Arrival(_),
             "the twins live on: {heard:?}"
         );
     }
@@ -147,7 +149,7 @@ async fn site_move_survives_leader_changes_in_both_cells_between_its_steps() {
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
             let hello = cells.first[at].gateway_backend().credential(&gateway).await.map(|_| ());
             // `Ok` is possible too, if a new leader of the registry has already continued the move.
-            assert!(matches!(hello, Ok(()) | Err(Refusal::Unavailable { .. })), "{hello:?}");
+            assert_matches!(hello, Ok(()) | Err(Refusal::Unavailable { .. }));
         }
         drop(cells);
 
@@ -198,7 +200,7 @@ async fn move_cancelled_after_the_seal_leaves_the_site_writable_in_its_old_cell(
     assert_eq!(document(cells.ask(&site, "label", || TwinCommand::Read).await).desired_version.get(), 2);
 
     let refused = cells.first[0].registry().move_site(&SiteId::default_site(), cells.id("berlin"), String::new()).await;
-    assert!(matches!(refused, Err(Refusal::Invalid { .. } | Refusal::Unavailable { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::Invalid { .. } | Refusal::Unavailable { .. }));
     let reason = "x".repeat(257);
     let refused =
         cells.first[leader(&cells.first, |_| true).await].registry().move_site(&site, cells.id("first"), reason).await;
@@ -243,7 +245,7 @@ async fn race_for_id(cells: &Cells, id: &str, sites: &[SiteId], mut random: Rand
     for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
         if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
             let deleted = cells.ask(&site, id, || TwinCommand::Delete { precondition: Precondition::None }).await;
-            assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+            assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
             owner = None;
             continue;
         }

@@ -1,5 +1,6 @@
 //! Site moves during which the cells lose their majorities, or the leader fails while the move is being cancelled.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use twin_cluster::MoveBreakpoint;
@@ -136,12 +137,12 @@ async fn next_leader_finishes_cancelling_a_move_and_a_later_move_ignores_the_aba
     let [changed, deleted, untouched] = LABELS;
     cells.set(&site, changed, 1).await;
     let answer = cells.ask(&site, deleted, || TwinCommand::Delete { precondition: Precondition::None }).await;
-    assert!(matches!(answer, Ok(_) | Err(Refusal::NotFound { .. })), "{answer:?}");
+    assert_matches!(answer, Ok(_) | Err(Refusal::NotFound { .. }));
     cells.move_to(&site, "berlin").await;
     assert_eq!(value(cells.ask(&site, changed, || TwinCommand::Read).await), Some(Value::from(1)));
     assert_eq!(value(cells.ask(&site, untouched, || TwinCommand::Read).await), Some(Value::from(0)));
     let answer = cells.ask(&site, deleted, || TwinCommand::Read).await;
-    assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
+    assert_matches!(answer, Err(Refusal::NotFound { .. }));
     drop(cells);
     three.stop().await;
 }

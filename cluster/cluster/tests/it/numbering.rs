@@ -1,5 +1,6 @@
 //! Tests of device attachments and of message sequence numbers, end to end through grain, committer and storage.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -15,11 +16,11 @@ async fn a_report_resent_after_a_restart_takes_effect_once() {
     let world = World::new().await;
     world.put("s").await;
     let gateway = sender("g");
-    assert!(matches!(world.report("s", &gateway, 1, 5).await, Err(Refusal::NotAttached)));
-    assert!(matches!(
+    assert_matches!(world.report("s", &gateway, 1, 5).await, Err(Refusal::NotAttached));
+    assert_matches!(
         world.attach("s", &gateway, 0).await,
         Ok(CommandAnswer::Attached { attachment, .. }) if attachment == AttachmentNo::new(1)
-    ));
+    );
     assert_eq!(world.report("s", &gateway, 1, 5).await, Ok(CommandAnswer::Done));
     assert_eq!(world.report("s", &gateway, 2, 6).await, Ok(CommandAnswer::Done));
 

@@ -4,6 +4,7 @@
 //! See [`PowerCuts`] for how to choose the disk calls at which the power is cut. Threads and timers affect the sequence
 //! of calls, so a run is not exactly reproducible.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,7 +167,7 @@ impl Witness {
                     is_new: true,
                     knows: <_>::default(),
                 };
-                assert!(matches!(call(node, "steady", attach).await?, Ok(CommandAnswer::Attached { .. })), "{when}");
+                assert_matches!(call(node, "steady", attach).await?, Ok(CommandAnswer::Attached { .. }), "{when}");
             }
             self.report(node, REPORTS).await?;
             let read = document(call(node, "steady", TwinCommand::Read).await?);

@@ -1,5 +1,6 @@
 //! Deletion of sites and gateways, and the state that is retained about them afterwards.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ async fn recreated_gateway_cannot_connect_with_a_stale_outbox() {
     assert_ne!(again.secret, made.secret);
     for (outbox, boot, nonce) in [(1, 9, 9), (2, 1, 7)] {
         let refused = open(&world, hello(&gateway, outbox, boot, nonce)).await.err();
-        assert!(matches!(refused, Some(Refusal::StaleBoot { .. })), "outbox {outbox} boot {boot}: {refused:?}");
+        assert_matches!(refused, Some(Refusal::StaleBoot { .. }), "outbox {outbox} boot {boot}: {refused:?}");
     }
     open(&world, hello(&gateway, 2, 2, 2)).await.unwrap();
     open(&world, hello(&gateway, 3, 1, 1)).await.unwrap();
@@ -108,7 +109,7 @@ async fn site_deletion_resumes_after_a_restart() {
     // Start the deletion without waiting for it.
     world.cluster.sites().remove_site(&store, true).await.unwrap();
     let refused = world.cluster.call(&twin("new"), put_in(&store), 10).await;
-    assert!(matches!(refused, Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. }));
 
     let world = world.restart().await;
     wait_for("the site is deleted", async || world.cluster.sites().site(&store).await, Result::is_err)
@@ -147,7 +148,7 @@ async fn deletion_of_a_removed_gateways_twins_resumes_after_a_restart() {
         let (answer, answered) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |attached| answer.send(attached).unwrap());
         world.cluster.gateway_backend().submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
-        assert!(matches!(answered.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
+        assert_matches!(answered.await.unwrap(), Ok(CommandAnswer::Attached { .. }));
     }
     // Start the deletion without waiting for it. The node stops long before it finishes.
     world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
@@ -217,16 +218,16 @@ async fn attach_creates_no_twin_in_a_site_that_is_being_deleted() {
         );
         async { answer.await.unwrap() }
     };
-    assert!(matches!(attach("a").await, Ok(CommandAnswer::Attached { .. })));
+    assert_matches!(attach("a").await, Ok(CommandAnswer::Attached { .. }));
     let removal = world.cluster.sites().remove_site(&store, true).await.unwrap();
     let late: Vec<_> = (0..200).map(|n| attach(&format!("late-{n}"))).collect();
     for answer in late {
         let answer = answer.await;
-        assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
+        assert_matches!(answer, Err(Refusal::NotFound { .. }));
     }
     removal.done().await.unwrap();
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
-    assert!(matches!(world.read("a").await, Err(Refusal::NotFound { .. })));
+    assert_matches!(world.read("a").await, Err(Refusal::NotFound { .. }));
 }
 
 /// A site's deletion can begin while a PUT into the site has checked the site's row but has not committed. The test
@@ -274,8 +275,8 @@ async fn site_deletion_waits_for_a_twin_creation_in_flight() {
     }
     document(answered.await.unwrap());
     let read = world.read("late").await;
-    assert!(matches!(read, Err(Refusal::NotFound { .. })), "it is in a site that is gone: {read:?}");
+    assert_matches!(read, Err(Refusal::NotFound { .. }), "it is in a site that is gone: {read:?}");
     assert!(early.is_err(), "the site was gone before what came into it was answered");
-    assert!(matches!(world.cluster.sites().site(&store).await, Err(Refusal::SiteNotFound { .. })));
+    assert_matches!(world.cluster.sites().site(&store).await, Err(Refusal::SiteNotFound { .. }));
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
 }

@@ -1,5 +1,6 @@
 //! Clusters of several nodes: replication, failover and membership.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -165,8 +166,9 @@ async fn restarted_leader_hands_over_and_rejoins_without_losing_writes() {
     // Without handovers, the leader would stay the same in every round.
     for round in 1.. {
         let old = three.put(|_| true, "t", 1).await;
-        assert!(
-            matches!(three.nodes[(old + 1) % 3].put("t", 9).await, Err(Refusal::Unavailable { .. })),
+        assert_matches!(
+            three.nodes[(old + 1) % 3].put("t", 9).await,
+            Err(Refusal::Unavailable { .. }),
             "a standby takes no writes"
         );
         three.restart(old).await;

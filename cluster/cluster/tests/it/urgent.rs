@@ -1,5 +1,6 @@
 //! Tests of which commands a node still admits when its admission budget is exhausted, or nearly so.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,13 +85,13 @@ async fn node_with_an_exhausted_budget_admits_urgent_attaches_and_alarms() {
     disk.be_slow(Duration::from_millis(300));
     let hog = begin(&world, "hog", report(&gateway, 1, 7), 2 * BUDGET_BYTES, false);
     let refused = begin(&world, "label", attach(&gateway), 100, false).await.unwrap();
-    assert!(matches!(refused, Err(Refusal::Busy { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::Busy { .. }));
     let attached = begin(&world, "freezer", attach(&gateway), 100, true);
     // The part of the budget that is reserved for alarms is bounded too: it admits only as many attach commands as fit.
     let many: Vec<_> = (0..100).map(|_| begin(&world, "label", attach(&gateway), 100, true)).collect();
     assert!(world.cluster.stats().admitted_bytes <= (2 * BUDGET_BYTES + BUDGET_BYTES / 8) as u64);
     disk.be_slow(Duration::ZERO);
-    assert!(matches!(attached.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
+    assert_matches!(attached.await.unwrap(), Ok(CommandAnswer::Attached { .. }));
     let mut busy = 0;
     for answer in many {
         busy += u32::from(matches!(answer.await.unwrap(), Err(Refusal::Busy { .. })));
@@ -126,7 +127,7 @@ async fn nearly_full_budget_refuses_events_but_admits_reports() {
     disk.be_slow(Duration::from_millis(300));
     let hog = begin(&world, "hog", report(&gateway, 1, 7), BUDGET_BYTES / 5 * 4, false);
     let refused = begin(&world, "label", event(1), 100, false).await.unwrap();
-    assert!(matches!(refused, Err(Refusal::Busy { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::Busy { .. }));
     let reported = begin(&world, "label", report(&gateway, 1, 7), 100, false);
     disk.be_slow(Duration::ZERO);
     for answer in [hog, reported] {

@@ -1,5 +1,6 @@
 //! ES modules, and code that real toolchains have built.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -73,7 +74,7 @@ async fn a_promise_that_is_left_pending_or_rejected_fails_the_turn() {
         assert!(failed.to_string().starts_with(expected), "{body}: {failed}");
     }
     let endless = failure(&mut runner, &module("for (;;) await null")).await;
-    assert!(matches!(endless.kind, FailureKind::Deadline | FailureKind::Memory), "{endless}");
+    assert_matches!(endless.kind, FailureKind::Deadline | FailureKind::Memory, "{endless}");
     let handled = module("try { await Promise.reject(1) } catch { return await Promise.all([1, Promise.resolve(2)]) }");
     assert_eq!(output(&mut runner, &handled, json!({})).await, json!([1, 2]));
 }

@@ -1,5 +1,6 @@
 //! Tests the admin token, and the routes that require no token.
 
+use std::assert_matches;
 use std::os::unix::fs::PermissionsExt as _;
 
 use twin_node::{Node, NodeError, NodeOptions};
@@ -71,7 +72,7 @@ async fn node_does_not_start_if_other_users_can_read_its_token_file() {
     std::fs::write(&token, "0123456789012345678901234567890123456789012\n").unwrap();
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o644)).unwrap();
     let error = Node::start(NodeOptions::local(dir.path())).await.unwrap_err();
-    assert!(matches!(error, NodeError::Token(_)), "{error}");
+    assert_matches!(error, NodeError::Token(_));
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).unwrap();
     let node = Node::start(NodeOptions::local(dir.path())).await.unwrap();
     assert_eq!(node.admin_token(), "0123456789012345678901234567890123456789012");

@@ -1,5 +1,7 @@
 //! Tests a node's startup and shutdown.
 
+use std::assert_matches;
+
 use twin_node::{Node, NodeError, NodeOptions};
 use twin_node_harness::client_of;
 
@@ -11,16 +13,16 @@ async fn second_node_cannot_use_the_same_directory_or_address() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
     let error = Node::start(NodeOptions::local(dir.path().join("data"))).await.unwrap_err();
-    assert!(matches!(error, NodeError::Storage(_)), "{error}");
+    assert_matches!(error, NodeError::Storage(_));
     assert!(error.to_string().contains("in use"), "{error}");
     let mut taken = NodeOptions::local(dir.path().join("other"));
     taken.http = client_of(&node).addr;
     let error = Node::start(taken).await.unwrap_err();
-    assert!(matches!(error, NodeError::Http { .. }), "{error}");
+    assert_matches!(error, NodeError::Http { .. });
     let mut taken = NodeOptions::local(dir.path().join("other"));
     taken.quic = node.quic_addr();
     let error = Node::start(taken).await.unwrap_err();
-    assert!(matches!(error, NodeError::Quic(_)), "{error}");
+    assert_matches!(error, NodeError::Quic(_));
     client_of(&node).get("/readyz").expect(200);
     node.shutdown().await;
     // The failed starts have released their files.

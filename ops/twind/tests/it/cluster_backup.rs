@@ -1,5 +1,6 @@
 //! Tests `twinctl backup` through a standby.
 
+use std::assert_matches;
 use std::process::Command;
 
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::simulator::built;
 fn backup_through_standby_is_restorable() {
     let three = Three::start();
     let put = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}})));
-    assert!(matches!(put.0, 200 | 201), "{put:?}");
+    assert_matches!(put.0, 200 | 201, "{put:?}");
     let (token, backups) = (three.folder.path().join("token"), three.folder.path().join("backups"));
     std::fs::write(&token, &three.token).unwrap();
     std::fs::create_dir(&backups).unwrap();

@@ -1,5 +1,6 @@
 //! Tests that acknowledged events and alarms reach a reconnecting observer, even after the node was killed.
 
+use std::assert_matches;
 use std::io::BufRead as _;
 use std::time::Duration;
 
@@ -134,7 +135,7 @@ fn acked_events_are_replayed_to_reconnecting_observers_after_kill() {
         let mut received = Vec::new();
         while received.len() < numbers.len() {
             let (kind, data) = observer.next();
-            assert!(matches!(&*kind, "event" | "attached" | "detached" | "gateway" | "availability"), "{kind}: {data}");
+            assert_matches!(&*kind, "event" | "attached" | "detached" | "gateway" | "availability", "{kind}: {data}");
             received.extend(data["payload"].as_u64());
         }
         assert_eq!(received, numbers);

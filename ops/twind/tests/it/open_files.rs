@@ -1,5 +1,6 @@
 //! Tests a node with a low limit on open files.
 
+use std::assert_matches;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
@@ -34,7 +35,7 @@ fn mqtt_or_gateway_connection_flood_does_not_exhaust_file_descriptors() {
         let flood = || {
             let crowd: Vec<TcpStream> = (0..220).map(|_| TcpStream::connect(addr).unwrap()).collect();
             let status = node.request("PUT", "twins/t", Some(json!({}))).0;
-            assert!(matches!(status, 200 | 201), "{port}: {status}");
+            assert_matches!(status, 200 | 201, "{port}: {status}");
             drop(crowd);
             std::fs::read_to_string(log.path()).unwrap()
         };

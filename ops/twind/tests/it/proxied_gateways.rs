@@ -1,5 +1,6 @@
 //! Tests gateways that reach the node through a proxy, the gateway that holds their store's uplink.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -200,7 +201,7 @@ impl ProxyFixture {
         let refusal = || self.holder.status().refusal.map_or_default(|(code, _)| code);
         self.store.until("the holder's session has ended", |_| refusal() == code).await;
         let answer = send_hello(link, &self.other_credentials).await;
-        assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");
+        assert_matches!(answer, Frame::Challenge(_));
     }
 }
 
@@ -209,7 +210,7 @@ async fn proxied_link_requires_same_site_and_survives_displaced_proxy_session() 
     let fixture = ProxyFixture::open().await;
     let foreign = credentials(&fixture.store.node, "t", "g2");
     let refused = send_hello(&link_through(fixture.address, &foreign).await, &foreign).await;
-    assert!(matches!(&refused, Frame::Refused(refused) if refused.code == "other-site"), "{refused:?}");
+    assert_matches!(&refused, Frame::Refused(refused) if refused.code == "other-site");
     let audit = || fixture.store.node.request("GET", "audit?kind=security", None).1.to_string();
     fixture
         .store
@@ -273,7 +274,7 @@ async fn proxied_gateway_relays_one_more_hop_and_keeps_links_while_stopping() {
         drop(link);
         timeout(TIMEOUT, stopping).await.expect("the gateway stops").unwrap();
         if let Some(answer) = answer {
-            assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");
+            assert_matches!(answer, Frame::Challenge(_));
             break;
         }
         // Retried, because a stopping gateway relays for only a few seconds, and on a busy machine the `Hello` may
@@ -292,9 +293,9 @@ async fn audit_log_names_proxy_that_relayed_bad_credentials() {
     let link = link_through(fixture.address, &fixture.other_credentials).await;
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.unwrap();
     writer.send(hello(&fixture.other_credentials, 1)).await.unwrap();
-    assert!(matches!(reader.next().await.unwrap(), Some(Frame::Challenge(_))));
+    assert_matches!(reader.next().await.unwrap(), Some(Frame::Challenge(_)));
     writer.send(Proof { signature: vec![0; 64] }).await.unwrap();
-    assert!(matches!(reader.next().await.unwrap(), Some(Frame::Refused(_))));
+    assert_matches!(reader.next().await.unwrap(), Some(Frame::Refused(_)));
     let audit = || fixture.store.node.request("GET", "audit?kind=security", None).1;
     let is_named = |entry: &serde_json::Value| {
         let detail = entry["detail"].as_str().unwrap_or_default();

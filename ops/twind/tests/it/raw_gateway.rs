@@ -1,6 +1,7 @@
 //! A gateway that speaks the wire protocol directly. It sends raw bytes, so tests can record them, replay them on any
 //! connection, and violate the protocol.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -131,7 +132,7 @@ impl RawGateway {
         let signature = credentials.identity.sign(&proof_input(hello, &challenge, &exporter)).unwrap();
         let proof = bytes_of(Proof { signature });
         gateway.control.send(&proof).await;
-        assert!(matches!(gateway.control.next().await, Frame::Welcome(_)));
+        assert_matches!(gateway.control.next().await, Frame::Welcome(_));
         sent.extend(proof);
         (gateway, sent)
     }

@@ -1,6 +1,8 @@
 //! Tests replay attacks: a gateway's recorded traffic is resent by the same gateway, by another gateway, and by an
 //! eavesdropper. Each message takes effect once, and the node reports its refusals.
 
+use std::assert_matches;
+
 use serde_json::Value;
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::ids::TwinId;
@@ -199,7 +201,7 @@ async fn another_gateways_streams_are_refused_counted_and_logged() {
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached]);
     let is_undisclosed =
         |refusal: &Refusal| matches!(refusal, Refusal::OtherSite { site } if site.as_str() == "undisclosed");
-    assert!(matches!(&refused[3..], [refusal] if is_undisclosed(refusal)), "{refused:?}");
+    assert_matches!(&refused[3..], [refusal] if is_undisclosed(refusal), "{refused:?}");
     assert!(gateway.attach(&label(), STAY, 1).await.is_err_and(|refusal| is_undisclosed(&refusal)));
     fixture.assert_unchanged();
     wait_for_audit_entry(node, "messages-refused", "elsewhere/gw");

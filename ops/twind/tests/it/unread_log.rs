@@ -1,5 +1,7 @@
 //! Tests a node whose stderr is a pipe that is never read.
 
+use std::assert_matches;
+
 use serde_json::json;
 
 use crate::process::Twind;
@@ -13,7 +15,7 @@ fn unread_log_pipe_blocks_neither_writes_nor_shutdown() {
     while value < 20 || node.metric("twinmesh_log_lines_dropped_total") == 0 {
         value += 1;
         let (status, _) = node.request("PUT", "twins/t", Some(json!({"desired": {"v": value}})));
-        assert!(matches!(status, 200 | 201), "{status}");
+        assert_matches!(status, 200 | 201);
     }
     node.signal("-TERM");
     assert!(node.wait().0.success());

@@ -1,5 +1,6 @@
 //! Each of these tests runs on the real system and in a simulation, so that the two cannot differ unnoticed.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
@@ -101,7 +102,7 @@ fn writing_to_a_closed_peer_fails() {
     let (mut client, server) = connected();
     drop(server);
     assert_eq!(client.read(&mut [0; 1]).unwrap(), 0);
-    assert!(matches!(write_until_error(&mut client).1, ErrorKind::BrokenPipe | ErrorKind::ConnectionReset));
+    assert_matches!(write_until_error(&mut client).1, ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
 }
 
 fn a_read_times_out() {

@@ -1,5 +1,6 @@
 //! Online backups under concurrent writes, and restoring them.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -262,7 +263,7 @@ async fn restored_files_are_claimed_by_their_node() {
         let kept = std::fs::read(one.path().join(file)).expect("it is there");
         std::fs::copy(two.path().join(file), one.path().join(file)).expect("it is there");
         let refused = OpenedFiles::open(StorageOptions::in_directory(one.path())).expect_err("of two nodes");
-        assert!(matches!(refused, OpenError::MixedNodes { .. }), "{file}: {refused}");
+        assert_matches!(refused, OpenError::MixedNodes { .. }, "{file}: {refused}");
         std::fs::write(one.path().join(file), kept).expect("written");
     }
 }
@@ -274,11 +275,11 @@ async fn only_one_backup_runs_at_a_time_and_dropping_it_ends_it() {
     group.write(10, 10).await;
     let backups = storage.backups();
     let first = backups.begin().await.expect("none is under way");
-    assert!(matches!(backups.begin().await, Err(BackupError::UnderWay)));
+    assert_matches!(backups.begin().await, Err(BackupError::UnderWay));
     drop(first);
     drop(backups.begin().await.expect("none is under way"));
     storage.shutdown().expect("the disk works");
-    assert!(matches!(backups.begin().await, Err(BackupError::ShutDown)));
+    assert_matches!(backups.begin().await, Err(BackupError::ShutDown));
 }
 
 #[tokio::test(flavor = "multi_thread")]

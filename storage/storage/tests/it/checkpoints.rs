@@ -1,5 +1,6 @@
 //! Tests of checkpoints, of budgets, and of keeping log entries until a durable checkpoint covers them.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,7 +80,7 @@ async fn full_log_budget_returns_log_backpressure() {
     let GroupStores { mut log, .. } = storage.group(CELL);
     assert_eq!(storage.budgets().admit(500), Ok(()));
     append(&mut log, vec![batch(1, 0, 0, vec![put("a", &"v".repeat(500))])]).await;
-    assert!(matches!(storage.budgets().admit(100), Err(Backpressure::Log { max_bytes: 600, .. })));
+    assert_matches!(storage.budgets().admit(100), Err(Backpressure::Log { max_bytes: 600, .. }));
 }
 
 #[tokio::test]

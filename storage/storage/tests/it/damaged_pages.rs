@@ -1,6 +1,7 @@
 //! Corrupt pages in the redb files. A running storage that reads a corrupt page reports the damage and fails
 //! permanently.
 
+use std::assert_matches;
 use std::path::Path;
 
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
@@ -208,7 +209,7 @@ async fn corrupt_page_in_log_redb_is_reported_at_startup() {
                 Err(error) => {
                     told += 1;
                     let said = error.to_string();
-                    assert!(matches!(error, OpenError::Damaged { .. }), "page {page}, {how:?}: {said}");
+                    assert_matches!(error, OpenError::Damaged { .. }, "page {page}, {how:?}: {said}");
                     assert!(said.contains("log.redb is corrupt") && !said.contains("journal"), "{said}");
                 }
                 // The open succeeded, so the damaged page is unused, and the storage must shut down cleanly.
@@ -237,5 +238,5 @@ fn flipped_bit_in_a_log_redb_value_is_detected() {
     }
     std::fs::write(&path, content).expect("written");
     let error = OpenedFiles::open(options(directory.path())).expect_err("it is not what was written");
-    assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
+    assert_matches!(error, OpenError::Damaged { .. });
 }

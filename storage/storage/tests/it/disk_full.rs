@@ -1,6 +1,7 @@
 //! A full disk: new writes are refused with a specific error, reads continue, writes in flight wait, and everything
 //! resumes once there is space.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ async fn full_disk_blocks_pending_writes_refuses_new_ones_and_serves_reads() {
     log.append([large(2), large(3)], IOFlushed::signal(sent)).await.expect("taken");
     until("the refusal", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("no room");
-    assert!(matches!(refused, Backpressure::Disk { free_bytes: 0, .. }), "{refused}");
+    assert_matches!(refused, Backpressure::Disk { free_bytes: 0, .. });
     let text = refused.to_string();
     assert!(text.contains("/faulty") && text.contains("make room"), "{text}");
     assert!(refused.retry_after() >= Duration::from_secs(1), "people make room");
@@ -105,7 +106,7 @@ async fn checkpoint_waits_for_disk_space_and_then_completes() {
     // A backup begins with a checkpoint, so it is refused. The refused backup must not block the next one.
     for _ in 0..2 {
         let refused = storage.backups().begin().await.err();
-        assert!(matches!(refused, Some(BackupError::DiskFull)), "{refused:?}");
+        assert_matches!(refused, Some(BackupError::DiskFull));
     }
     disk.leave_room(None);
     until("the checkpoint is durable", || *durable.borrow() == Some(log_id(1, 4))).await;
@@ -127,7 +128,7 @@ async fn disk_reserve_refuses_new_writes_and_fits_admitted_ones() {
     disk.leave_room(Some(RESERVE - 4096));
     until("it is looked", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("the reserve");
-    assert!(matches!(refused, Backpressure::Disk { reserve_bytes: RESERVE, .. }), "{refused}");
+    assert_matches!(refused, Backpressure::Disk { reserve_bytes: RESERVE, .. });
     // A write that was admitted earlier completes without waiting.
     append(&mut log, vec![large(2)]).await;
     apply(&mut state_machine, vec![large(2)]).await;
@@ -224,7 +225,7 @@ async fn first_start_on_a_full_disk_fails_with_no_room() {
             break;
         };
         // Whichever write hits the full disk, the error must report a full disk and not a damaged file.
-        assert!(matches!(error, OpenError::NoRoom { needed_bytes: 1.., .. }), "{left} bytes left: {error}");
+        assert_matches!(error, OpenError::NoRoom { needed_bytes: 1.., .. }, "{left} bytes left: {error}");
         let said = error.to_string();
         assert!(said.contains("is full") && said.contains("make room"), "{said}");
         disk.leave_room(None);

@@ -1,5 +1,6 @@
 //! Tests with a journal that is behind the state file, because it is an older copy or its end was overwritten.
 
+use std::assert_matches;
 use std::path::Path;
 
 use tempfile::TempDir;
@@ -36,7 +37,7 @@ fn frames(journal: &[u8]) -> Vec<usize> {
 
 fn assert_refused_as_behind(directory: &Path, when: &str) {
     let error = Storage::open(small(directory)).map(drop).expect_err(when);
-    assert!(matches!(error, OpenError::LogBehind { found, durable, .. } if found < durable), "{when}: {error}");
+    assert_matches!(error, OpenError::LogBehind { found, durable, .. } if found < durable, "{when}: {error}");
     let said = error.to_string();
     for text in ["log.journal ends with log frame", "state.redb records", "older copy", "twind restore --from"] {
         assert!(said.contains(text), "{when}: {said}");
@@ -90,7 +91,7 @@ async fn older_journal_and_state_are_detected_by_log_redb() {
         take(older, "log.journal");
         take(older, "state.redb");
         let error = Storage::open(small(directory.path())).map(drop).expect_err("it lacks what was acknowledged");
-        assert!(matches!(error, OpenError::LogBehind { .. }), "copy {at}: {error}");
+        assert_matches!(error, OpenError::LogBehind { .. }, "copy {at}: {error}");
         assert!(error.to_string().contains("log.redb records frame"), "copy {at}: {error}");
     }
     let oldest = &copies[0];
@@ -116,7 +117,7 @@ async fn journal_that_lacks_only_a_vote_is_refused() {
     drop(storage);
     std::fs::write(journal(directory.path()), older).expect("written");
     let error = Storage::open(options(directory.path())).expect_err("it lacks the vote");
-    assert!(matches!(error, OpenError::LogBehind { .. }), "{error}");
+    assert_matches!(error, OpenError::LogBehind { .. });
 }
 
 /// Writes 40 entries, one per frame. The last checkpoint covers all but `uncovered` of them.
@@ -179,7 +180,7 @@ async fn zeroed_frames_before_an_intact_frame_are_refused_without_a_checkpoint()
             let Err(error) = Storage::open(small(directory.path())) else {
                 panic!("frames {first} to {last} of {count} are gone, and nobody says so")
             };
-            assert!(matches!(error, OpenError::Damaged { .. }), "frames {first} to {last}: {error}");
+            assert_matches!(error, OpenError::Damaged { .. }, "frames {first} to {last}: {error}");
             assert!(error.to_string().contains("log.journal"), "{error}");
         }
     }

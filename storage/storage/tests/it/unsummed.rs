@@ -1,5 +1,6 @@
 //! State files without page checksums.
 
+use std::assert_matches;
 use std::path::Path;
 
 use twin_storage::redb::StorageBackend as _;
@@ -73,6 +74,6 @@ async fn corrupt_file_is_refused_instead_of_checksummed() {
     }
     std::fs::write(&path, &content).expect("written");
     let error = Storage::open(options(directory.path())).expect_err("it is not what was written");
-    assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
+    assert_matches!(error, OpenError::Damaged { .. });
     assert!(!has_sums(directory.path()));
 }

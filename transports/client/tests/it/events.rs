@@ -1,5 +1,6 @@
 //! Tests that event streams resume after a lost connection, a node restart or a restart of the application.
 
+use std::assert_matches;
 use std::sync::mpsc::channel;
 use std::thread;
 
@@ -84,7 +85,7 @@ fn a_refusal_that_will_not_pass_ends_a_stream() {
     let world = TestNode::start();
     let proxy = Proxy::start(world.address(), [Fault::EmptyStream, Fault::Refuse(401, "unauthorized", 0)]);
     let mut events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
-    assert!(matches!(events.next(), Some(Ok(Notice::Reconnecting { .. }))));
+    assert_matches!(events.next(), Some(Ok(Notice::Reconnecting { .. })));
     assert!(events.next().unwrap().unwrap_err().is("unauthorized"));
     assert!(events.next().is_none());
 }

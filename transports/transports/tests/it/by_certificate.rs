@@ -1,5 +1,6 @@
 //! Gateways that authenticate with certificates from their owner's PKI.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use quinn::{Connection, Endpoint};
@@ -92,9 +93,9 @@ async fn the_registered_certificate_opens_a_session_without_a_challenge() {
     let server = TestServer::start();
     let credentials = server.certified("gw-1", &certificate(9999));
     let (gateway, frame) = answer(&server, &credentials, hello_by_certificate(&credentials)).await;
-    assert!(matches!(frame, Frame::Welcome(_)), "{frame:?}");
+    assert_matches!(frame, Frame::Welcome(_));
     let opened = server.backend.opened.lock().clone();
-    assert!(matches!(opened[0].key, GatewayKey::Certificate(_)), "{opened:?}");
+    assert_matches!(opened[0].key, GatewayKey::Certificate(_), "{opened:?}");
     assert_eq!(server.handle.stats().sessions_by_certificate.get(), 1);
     drop(gateway);
     // A gateway with a secret is still accepted.
@@ -142,7 +143,7 @@ async fn a_hello_with_the_wrong_authentication_method_is_refused() {
     let certified = server.certified("gw-1", &certificate(9999));
     let mut gateway = Gateway::connect(&server, &certified).await;
     let frame = gateway.handshake(&secret, &hello(&secret)).await;
-    assert!(matches!(&frame, Frame::Refused(refused) if refused.code == "bad-credential"), "{frame:?}");
+    assert_matches!(&frame, Frame::Refused(refused) if refused.code == "bad-credential");
     assert!(server.backend.saw_nothing());
 }
 
@@ -164,7 +165,7 @@ async fn expiry_is_reported_only_for_the_registered_certificate() {
     let early = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
     let credentials = server.certified("gw-3", &early);
     let frame = answer(&server, &credentials, hello_by_certificate(&credentials)).await.1;
-    assert!(matches!(frame, Frame::Welcome(_)), "{frame:?}");
+    assert_matches!(frame, Frame::Welcome(_));
 }
 
 /// A client certificate resolver that presents a chain and signs with a key, even if they do not match.
@@ -249,6 +250,6 @@ async fn a_second_connection_is_offered_no_0_rtt_resumption() {
         writer.send(Open { class: StreamClass::Control }).await.unwrap();
         writer.send(hello_by_certificate(&credentials)).await.unwrap();
         let frame = reader.next().await.unwrap().unwrap();
-        assert!(matches!(frame, Frame::Welcome(_)), "{frame:?}");
+        assert_matches!(frame, Frame::Welcome(_));
     }
 }

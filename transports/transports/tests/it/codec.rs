@@ -1,5 +1,7 @@
 //! The codec decodes what it has encoded, and never panics on other input.
 
+use std::assert_matches;
+
 use bytes::BytesMut;
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt as _;
@@ -162,10 +164,7 @@ async fn an_oversized_length_prefix_is_refused_before_the_body_is_read() {
     let (mut far, near) = tokio::io::duplex(64);
     far.write_all(&[0xff, 0xff, 0xff, 0xff]).await.unwrap();
     let error = FrameReader::new(near, FRAME_BYTES_MAX).next().await.unwrap_err();
-    assert!(
-        matches!(error, FrameError::TooLong { claimed_bytes: 0xffff_ffff, limit_bytes: FRAME_BYTES_MAX }),
-        "{error}"
-    );
+    assert_matches!(error, FrameError::TooLong { claimed_bytes: 0xffff_ffff, limit_bytes: FRAME_BYTES_MAX });
 }
 
 #[twin_sim_kernel::test]
@@ -175,7 +174,7 @@ async fn an_oversized_frame_is_not_written_and_the_writer_stays_usable() {
     let long = Refused { code: "x".repeat(300), message: String::new(), retry_after_ms: None, next: None };
     let short = Frame::from(BatchAck { batch: 1, refused: vec![], credit: 0 });
     writer.put(&short).unwrap();
-    assert!(matches!(writer.put(&long.into()), Err(FrameError::TooLong { .. })));
+    assert_matches!(writer.put(&long.into()), Err(FrameError::TooLong { .. }));
     writer.put(&short).unwrap();
     writer.flush().await.unwrap();
     drop(writer);

@@ -1,5 +1,6 @@
 //! Attach, detach, calls and heartbeats.
 
+use std::assert_matches;
 use std::sync::{Arc, Barrier};
 
 use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
@@ -108,7 +109,7 @@ async fn attach_results_come_in_the_order_of_the_items() {
     let one = AttachmentNo::new(1);
     assert_eq!(results.results, [Ok(one), Err(Refusal::Conflict { last: AttachmentNo::new(9) }), Ok(one)]);
     let commands = server.backend.commands.lock().clone();
-    assert!(matches!(&commands[0].1, TwinCommand::Attach { may_create: true, .. }));
+    assert_matches!(&commands[0].1, TwinCommand::Attach { may_create: true, .. });
     let stay = Stay { boot: Boot::new(1), counter: 1 };
     gateway.writer.send(Detach { request: 6, items: vec![(twin(0), stay), (twin(1), stay)] }).await.unwrap();
     let Frame::DetachResults(results) = gateway.next().await else { panic!("not detach results") };

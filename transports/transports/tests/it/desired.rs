@@ -1,5 +1,6 @@
 //! Desired changes reach the gateway as deltas without gaps, and none is lost.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,7 +28,7 @@ async fn attached(server: &TestServer, knows: u64) -> Gateway {
     let credentials = server.gateway("store-1", "gw-1");
     let (mut gateway, _) = Gateway::open(server, &credentials).await;
     gateway.writer.send(attach(1, 0..1, knows)).await.unwrap();
-    assert!(matches!(gateway.next().await, Frame::AttachResults(_)));
+    assert_matches!(gateway.next().await, Frame::AttachResults(_));
     gateway
 }
 
@@ -146,7 +147,7 @@ async fn many_twins_are_fetched_with_bounded_concurrency_and_all_arrive() {
     for request in 0..4 {
         let first = request as usize * 250;
         gateway.writer.send(attach(request, first..first + 250, 0)).await.unwrap();
-        assert!(matches!(gateway.next().await, Frame::AttachResults(_)));
+        assert_matches!(gateway.next().await, Frame::AttachResults(_));
     }
     *server.backend.answering.lock() = Answering::Held;
     for index in 0..1000 {

@@ -1,5 +1,6 @@
 //! Desired changes that are forwarded without a fetch, and batched into `DesiredMany` frames.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use twin_core::command::{StateBody, TwinCommand};
@@ -28,7 +29,7 @@ async fn attached(server: &TestServer, twins: usize, version: u64) -> Gateway {
     server.backend.desired.lock().extend((0..twins).map(|index| (twin(index), version)));
     for (request, first) in (0..twins).step_by(250).enumerate() {
         gateway.writer.send(attach(request as u64, first..twins.min(first + 250), version)).await.unwrap();
-        assert!(matches!(gateway.next().await, Frame::AttachResults(_)));
+        assert_matches!(gateway.next().await, Frame::AttachResults(_));
     }
     gateway
 }
@@ -165,14 +166,14 @@ async fn an_applied_version_is_not_also_recorded_as_delivered() {
     gateway.writer.send(DesiredReceived { items }).await.unwrap();
     // Once this attach is answered, the node has read the previous frame, since a stream is ordered.
     gateway.writer.send(attach(77, 0..1, 1)).await.unwrap();
-    assert!(matches!(gateway.next().await, Frame::AttachResults(_)));
+    assert_matches!(gateway.next().await, Frame::AttachResults(_));
     let (mut acks, mut up) = gateway.stream(StreamClass::State).await;
     let stay = Stay { boot: Boot::new(1), counter: 1 };
     let body = WireBody::DesiredApplied(Version::new(4));
     let message = StateMessage { twin: 0, stay, first: Seq::new(1), more: 0, body };
     let (twins, paths) = (vec![twin(0)], Vec::new());
     up.send(StateBatch { batch: 1, reset: true, twins, paths, messages: vec![message], trace: None }).await.unwrap();
-    assert!(matches!(next(&mut acks).await, Frame::BatchAck(ack) if ack.refused.is_empty()));
+    assert_matches!(next(&mut acks).await, Frame::BatchAck(ack) if ack.refused.is_empty());
     let told = |applied: bool| -> Vec<TwinId> {
         let is_it = |command: &TwinCommand| match command {
             TwinCommand::DesiredDelivered { .. } => !applied,

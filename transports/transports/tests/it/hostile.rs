@@ -1,5 +1,7 @@
 //! Protocol violations get a typed refusal, are counted, and have no other effect.
 
+use std::assert_matches;
+
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
@@ -216,7 +218,7 @@ async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_ba
     second.first = Seq::new(2);
     let good = vec![message(0, WireBody::Alarm(Box::new(alarm.clone()))), second];
     writer.send(batch(1, vec!["esl-1"], good.clone())).await.unwrap();
-    assert!(matches!(reader.next().await.unwrap(), Some(Frame::BatchAck(ack)) if ack.refused.is_empty()));
+    assert_matches!(reader.next().await.unwrap(), Some(Frame::BatchAck(ack)) if ack.refused.is_empty());
     let commands: Vec<TwinCommand> = server.backend.commands.lock().drain(..).map(|(_, command, _)| command).collect();
     let carried = commands.into_iter().map(|command| match command {
         TwinCommand::Alarm { first, alarm, .. } => (first.get(), alarm.map(|alarm| *alarm)),

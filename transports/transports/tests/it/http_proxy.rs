@@ -1,5 +1,7 @@
 //! Tests of the HTTP proxy's URL, and of tunnels through a mock proxy.
 
+use std::assert_matches;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tokio::io::AsyncWriteExt as _;
@@ -29,7 +31,7 @@ fn ambiguous_urls_are_refused() {
         "http://proxy:1/a.pac",
         &long,
     ] {
-        assert!(matches!(url.parse::<HttpProxy>(), Err(HttpProxyError { .. })), "{url}");
+        assert_matches!(url.parse::<HttpProxy>(), Err(HttpProxyError { .. }), "{url}");
     }
 }
 

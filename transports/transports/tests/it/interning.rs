@@ -1,5 +1,7 @@
 //! Tests that the receiver of interned ids and paths decodes exactly what the sender encoded.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
@@ -355,8 +357,8 @@ fn a_receiver_refuses_additions_that_overflow_its_tables() {
     assert_eq!(error, InternError::TooManyTwins(INTERNED_TWINS_MAX + 1));
     assert_eq!(receiver.twin(5).unwrap(), &twin(5));
     let paths = (0..=INTERNED_PATHS_MAX).map(|index| Path::from_keys([index.to_string()])).collect();
-    assert!(matches!(receiver.add(true, vec![], paths), Err(InternError::TooManyPaths(_))));
+    assert_matches!(receiver.add(true, vec![], paths), Err(InternError::TooManyPaths(_)));
     let long = vec![Path::from_keys(["x".repeat(1024)]); INTERNED_BYTES_MAX / 1024];
-    assert!(matches!(receiver.add(true, vec![], long), Err(InternError::TooManyBytes(_))));
+    assert_matches!(receiver.add(true, vec![], long), Err(InternError::TooManyBytes(_)));
     assert_eq!(receiver.twin(0).unwrap_err(), InternError::UnknownTwin { index: 0, known: 0 });
 }

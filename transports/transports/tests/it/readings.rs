@@ -1,5 +1,6 @@
 //! Reading twins over the readings stream.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -166,7 +167,7 @@ async fn a_large_response_spans_frames_and_views_over_the_limit_get_busy() {
     let first = views(&mut stream).await;
     assert_eq!(first.results.len(), 1);
     assert!(first.results[0].is_ok());
-    assert!(matches!(views(&mut stream).await.results[..], [Err(Refusal::Busy { .. })]));
+    assert_matches!(views(&mut stream).await.results[..], [Err(Refusal::Busy { .. })]);
 }
 
 #[twin_sim_kernel::test]

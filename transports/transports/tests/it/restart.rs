@@ -1,5 +1,6 @@
 //! Tests of a node that is killed and restarted.
 
+use std::assert_matches;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,6 +83,6 @@ async fn a_restarted_node_resets_the_connections_of_the_killed_process() {
     open.store(true, Ordering::SeqCst);
     // The connection must end by a stateless reset, not by its idle timeout.
     let ended = tokio::time::timeout(WAIT, connection.closed()).await;
-    assert!(matches!(ended, Ok(ConnectionError::Reset)), "{ended:?}");
+    assert_matches!(ended, Ok(ConnectionError::Reset));
     second.shutdown_background();
 }

@@ -1,5 +1,6 @@
 //! Gateways that disappear without closing their connection.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -26,7 +27,7 @@ async fn over_quic_a_cut_off_gateway_times_out_in_ten_seconds_but_an_idle_one_do
     // This gateway sends no heartbeats.
     let mut gateway = Gateway::connect_to(wires.to(server.addr()).unwrap(), &credentials).await;
     let welcome = gateway.handshake(&credentials, &hello(&credentials)).await;
-    assert!(matches!(welcome, Frame::Welcome(_)), "{welcome:?}");
+    assert_matches!(welcome, Frame::Welcome(_));
     tokio::time::pause();
     let idle_until = Instant::now() + 10 * LINK_SILENCE_MAX;
     while Instant::now() < idle_until {

@@ -1,5 +1,7 @@
 //! A behaviour's mailbox items, their input and their output. Closures stand in for the code.
 
+use std::assert_matches;
+
 use twin_automation::TwinResponse::{Done, Postponed, Stale};
 use twin_automation::limits::{
     DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, OUTPUT_BYTES_MAX, REMINDERS_MAX, STATE_BYTES_MAX, mailbox_merge_bytes,
@@ -92,7 +94,7 @@ fn a_refused_output_changes_nothing_but_the_alarm_and_removal_ends_the_behaviour
     assert_eq!(fridge.open_alarms(), ["warm"]);
     assert!(fridge.mailbox.is_empty(), "the behaviour's own event must not trigger a turn");
     fridge.wait(6);
-    assert!(matches!(fridge.mailbox[0].1.cause, BehaviourCause::Reminder { .. }));
+    assert_matches!(fridge.mailbox[0].1.cause, BehaviourCause::Reminder { .. });
 
     fridge.undefine(DefinitionKind::Behaviour, "f");
     assert!(fridge.open_alarms().is_empty());
@@ -111,12 +113,12 @@ fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minu
     assert!(fridge.mailbox.is_empty());
     fridge.set_mailbox_bytes(0);
     fridge.wait(1);
-    assert!(matches!(fridge.mailbox[0].1.cause, BehaviourCause::Change { count: 3, patch: None, .. }));
+    assert_matches!(fridge.mailbox[0].1.cause, BehaviourCause::Change { count: 3, patch: None, .. });
 
     fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     let event = TwinCommand::UnnumberedEvent { site: sender().gateway.site, name: "e".to_owned(), payload: "x".into() };
-    assert!(matches!(fridge.turn(event), Err(Refusal::Busy { .. })));
-    assert!(matches!(fridge.ask(TwinRequest::Message(Box::new(message("hq")))), Err(Refusal::Busy { .. })));
+    assert_matches!(fridge.turn(event), Err(Refusal::Busy { .. }));
+    assert_matches!(fridge.ask(TwinRequest::Message(Box::new(message("hq")))), Err(Refusal::Busy { .. }));
     assert_eq!(settle(&mut fridge, count), [Postponed]);
     fridge.wait(60);
     assert_eq!(settle(&mut fridge, count), [Done]);
@@ -171,7 +173,7 @@ fn reports_wait_once_they_have_changed_desired_too_often() {
     fridge.wait(59);
     assert_eq!((fridge.desired(), fridge.mailbox.len()), (format!(r#"{{"n":{DESIRED_WRITES_MAX}}}"#), 0));
     fridge.wait(2);
-    assert!(matches!(fridge.mailbox[0].1.cause, BehaviourCause::Change { count: 3, .. }));
+    assert_matches!(fridge.mailbox[0].1.cause, BehaviourCause::Change { count: 3, .. });
 }
 
 #[test]
@@ -207,15 +209,15 @@ fn a_message_with_a_key_is_accepted_once_and_a_refused_one_does_not_use_its_key(
     };
     let mut fridge = fridge();
     assert_eq!(send(&mut fridge, 0, 1), Ok(Done));
-    assert!(matches!(send(&mut fridge, 0, 2), Err(Refusal::KeyReused { .. })));
+    assert_matches!(send(&mut fridge, 0, 2), Err(Refusal::KeyReused { .. }));
     fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
     assert_eq!(send(&mut fridge, 0, 1), Ok(TwinResponse::Replayed));
-    assert!(matches!(send(&mut fridge, 1, 1), Err(Refusal::Busy { .. })));
+    assert_matches!(send(&mut fridge, 1, 1), Err(Refusal::Busy { .. }));
     fridge.set_mailbox_bytes(0);
     for key in 1..IDEMPOTENCY_KEYS_MAX {
         assert_eq!(send(&mut fridge, key, 1), Ok(Done));
     }
-    assert!(matches!(send(&mut fridge, IDEMPOTENCY_KEYS_MAX, 1), Err(Refusal::KeysUsedUp { .. })));
+    assert_matches!(send(&mut fridge, IDEMPOTENCY_KEYS_MAX, 1), Err(Refusal::KeysUsedUp { .. }));
     assert_eq!(fridge.mailbox.len(), IDEMPOTENCY_KEYS_MAX);
 }
 
@@ -230,7 +232,7 @@ fn outputs_and_chains_of_messages_are_bounded() {
     assert_eq!((sent[1].hops, sent[1].descendants), (8, 127));
     assert!(parse(two, 8, 256).is_err() && parse(two, 1, 1).is_err());
     let returned = Message { descendants: 1, ..message("hq") }.returned().unwrap().1.cause;
-    assert!(matches!(returned, BehaviourCause::Undeliverable(message) if message.descendants == 0));
+    assert_matches!(returned, BehaviourCause::Undeliverable(message) if message.descendants == 0);
     assert!(Message { descendants: 0, ..message("hq") }.returned().is_none());
 
     let large = format!(r#"{{"state": "{}"}}"#, "x".repeat(STATE_BYTES_MAX));

@@ -1,5 +1,7 @@
 //! Calls and invoked methods, in the cell and on a box. Each test supplies the code's output directly.
 
+use std::assert_matches;
+
 use twin_automation::TwinResponse::{Completed, Done, Stale};
 use twin_automation::limits::{
     INVOCATIONS_MAX, KEPT_CALLS_BYTES_MAX, MAILBOX_BYTES_MAX, MESSAGE_HOPS_MAX, STORE_KEPT_CALLS_BYTES_MAX,
@@ -77,7 +79,7 @@ fn only_an_effect_or_a_retry_writes_and_keeps_its_key() {
     assert_eq!(kept.replay(&call("b", false)), Ok(sold_out), "the late first attempt is refused too");
     assert!(until.since(SiteTime::START) >= 300_000);
     let stranger = Call::new(name("c"), &json("1"), (CallerKind::Gateway, "till".to_owned())).unwrap();
-    assert!(matches!(kept.replay(&stranger), Err(Refusal::KeyReused { .. })));
+    assert_matches!(kept.replay(&stranger), Err(Refusal::KeyReused { .. }));
 }
 
 #[test]
@@ -87,8 +89,9 @@ fn a_read_or_refusal_that_depends_on_a_lost_effect_is_stale() {
     let outputs = [r#"{"state": 1, "desired": {"n": 1}}"#, r#"{"reply": 1}"#, REFUSAL];
     let requests = run(&fridge, &outputs.map(|output| (call("", false), output)));
     let responses: Vec<_> = requests.into_iter().map(|request| fridge.ask(request).unwrap()).collect();
-    assert!(
-        matches!(responses[..], [Completed { response: Some(Failed(_)), invocation: None }, Stale, Stale]),
+    assert_matches!(
+        responses[..],
+        [Completed { response: Some(Failed(_)), invocation: None }, Stale, Stale],
         "{responses:?}"
     );
     assert_eq!(fridge.open_alarms(), ["behaviour-failed"]);
@@ -104,7 +107,7 @@ fn an_ambiguous_output_fails_and_a_full_mailbox_refuses_a_sender() {
     for output in
         [r#"{"state": 1, "error": {"code": "x"}}"#, r#"{"error": "text"}"#, r#"{"invoke": {"name": "\u0001logs"}}"#]
     {
-        assert!(matches!(response(&mut fridge, call("", false), output), Failed(_)), "{output}");
+        assert_matches!(response(&mut fridge, call("", false), output), Failed(_), "{output}");
     }
     let event = BehaviourCause::Event { name: String::new(), payload: None };
     assert!(
@@ -115,7 +118,7 @@ fn an_ambiguous_output_fails_and_a_full_mailbox_refuses_a_sender() {
     response(&mut fridge, call("", false), send);
     assert_ne!(fridge.messages[0].id, fridge.messages[1].id);
     fridge.set_mailbox_bytes(MAILBOX_BYTES_MAX.get());
-    assert!(matches!(settle(&mut fridge, call("", false), send), Err(Refusal::Busy { .. })));
+    assert_matches!(settle(&mut fridge, call("", false), send), Err(Refusal::Busy { .. }));
 }
 
 #[test]
@@ -130,10 +133,7 @@ fn a_twin_with_a_full_budget_refuses_new_keys_until_the_oldest_expire() {
         }
     };
     assert!((KEPT_CALLS_BYTES_MAX / 16_200..=KEPT_CALLS_BYTES_MAX / 16_000).contains(&kept), "{kept}");
-    assert!(
-        matches!(refusal, Refusal::KeysUsedUp { keys, retry_after_ms: 300_000..=360_000, .. } if keys == kept),
-        "{refusal}"
-    );
+    assert_matches!(refusal, Refusal::KeysUsedUp { keys, retry_after_ms: 300_000..=360_000, .. } if keys == kept);
     assert!(
         settle(&mut fridge, call("read", false), "null").is_ok()
             && settle(&mut fridge, call("", false), &large).is_ok()
@@ -149,7 +149,7 @@ fn an_invocation_has_one_outcome_which_is_unknown_if_none_arrives() {
     let mut fridge = fridge();
     let invoked: Vec<_> =
         (0..=INVOCATIONS_MAX).map(|_| settle(&mut fridge, call("", false), INVOKE).unwrap()).collect();
-    assert!(matches!(invoked.last(), Some(Completed { response: Some(Failed(_)), invocation: None })));
+    assert_matches!(invoked.last(), Some(Completed { response: Some(Failed(_)), invocation: None }));
     let Completed { invocation: Some(first), .. } = &invoked[0] else { panic!("{invoked:?}") };
     let reply = MethodReply { status: 200, payload: "true".to_owned() };
     let answer = TwinRequest::Invoked { id: first.0.clone(), outcome: Box::new(first.1.outcome(Ok(reply))) };
@@ -183,7 +183,7 @@ fn invoking_again_on_each_outcome_ends_like_a_loop_of_messages() {
         fridge.commit(completions);
     }
     assert_eq!(fridge.open_alarms(), ["behaviour-failed"]);
-    assert!(matches!(response(&mut fridge_with(r#""on": ["call"]"#), call("", false), INVOKE), Failed(_)));
+    assert_matches!(response(&mut fridge_with(r#""on": ["call"]"#), call("", false), INVOKE), Failed(_));
 }
 
 #[test]
@@ -228,6 +228,6 @@ fn a_box_saves_a_calls_key_with_its_effect_for_five_minutes_after_a_restart() {
     for key in 0..=STORE_KEPT_CALLS_BYTES_MAX / 16_000 {
         on_box(&mut store, call(&format!("k{key}"), true), &large);
     }
-    assert!(matches!(store.twin.recall(&call("new", false), store.now), Err(Refusal::KeysUsedUp { .. })));
+    assert_matches!(store.twin.recall(&call("new", false), store.now), Err(Refusal::KeysUsedUp { .. }));
     assert!(store.twin.recall(&call("k0", false), store.now).unwrap().is_some());
 }

@@ -1,5 +1,7 @@
 //! Refusals of invalid definitions.
 
+use std::assert_matches;
+
 use twin_automation::DefinitionKind::{Filter, Rule, Series, Sink, Template};
 use twin_automation::limits::READING_BYTES_MAX;
 use twin_automation::{DefinitionSet, Definitions, SinkFormat};
@@ -37,10 +39,7 @@ fn a_mistake_is_refused_with_its_pointer_and_changes_nothing() {
         (Sink, r#"{"format": "mqtt", "topic": "stores/#"}"#, "/topic"),
     ] {
         let refusal = set.put(kind, name("x"), json(body), None);
-        assert!(
-            matches!(&refusal, Err(Refusal::Rule(violation)) if violation.pointer == pointer),
-            "{body}: {refusal:?}"
-        );
+        assert_matches!(&refusal, Err(Refusal::Rule(violation)) if violation.pointer == pointer, "{body}: {refusal:?}");
     }
     assert_eq!(set, DefinitionSet::first());
 }

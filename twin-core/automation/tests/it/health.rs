@@ -1,5 +1,7 @@
 //! Offline devices, unknown values, and messages that do not count as evidence that a device is alive or has recovered.
 
+use std::assert_matches;
+
 use twin_automation::OutageChange::{Escalated, Joined, Left};
 use twin_automation::{AlarmAction, AlarmSelector, DefinitionKind, Item, ItemContent, TwinRequest};
 use twin_core::alarm::Severity;
@@ -175,7 +177,7 @@ fn a_device_behind_a_dead_bus_raises_no_alarm_of_its_own() {
     assert!(fridge.sent().is_empty());
     fridge.outages.dedup();
     let changes: Vec<_> = fridge.outages.iter().map(|(_, change)| change).collect();
-    assert!(matches!(changes[..], [Joined { .. }, Escalated(Severity::Critical), Left { .. }]), "{changes:?}");
+    assert_matches!(changes[..], [Joined { .. }, Escalated(Severity::Critical), Left { .. }], "{changes:?}");
 }
 
 #[test]

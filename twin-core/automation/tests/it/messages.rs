@@ -1,5 +1,7 @@
 //! A template's `messages`: how messages become reports, and which messages are refused.
 
+use std::assert_matches;
+
 use twin_automation::limits::MAILBOX_BYTES_MAX;
 use twin_automation::{DefinitionKind, DefinitionSet, Ingested, TwinRequest, TwinResponse};
 use twin_core::availability::AvailabilityState;
@@ -86,7 +88,7 @@ fn a_message_is_published_and_reported_in_one_turn() {
 #[test]
 fn an_unreadable_message_is_published_and_counted_and_an_invalid_value_is_a_fault() {
     let mut fridge = probe(r#", "valid": {"temperature": "-40..60"}"#);
-    assert!(matches!(post(&mut fridge, r#"{"joined": true}"#), Ingested::Unreadable(why) if why.contains("/t")));
+    assert_matches!(post(&mut fridge, r#"{"joined": true}"#), Ingested::Unreadable(why) if why.contains("/t"));
     let Ok(TwinResponse::Messages(view)) = fridge.ask(TwinRequest::Messages) else { panic!() };
     assert_eq!((view.unreadable, fridge.sent(), state(&fridge)), (1, vec!["0: event".to_owned()], "none"));
     for invalid in ["85", r#""ERR""#] {
@@ -101,10 +103,10 @@ fn an_unreadable_message_is_published_and_counted_and_an_invalid_value_is_a_faul
 fn a_twin_with_a_gateway_or_another_template_refuses_posted_messages() {
     let mut fridge = probe("");
     fridge.define(DefinitionKind::Template, "first", r#"{"messages": {"reported": {"x": "/x"}}}"#);
-    assert!(matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("first")));
+    assert_matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("first"));
     fridge.undefine(DefinitionKind::Template, "first");
     connect(&mut fridge, 1);
-    assert!(matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("gateway")));
+    assert_matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("gateway"));
     assert_eq!(fridge.reported("/temperature"), "null");
 }
 
@@ -137,7 +139,7 @@ fn a_twin_without_room_for_a_messages_members_still_takes_its_number() {
         assert_eq!(fridge.reported("/temperature"), round.to_string());
         outcome
     });
-    assert!(matches!(outcomes.collect::<Vec<_>>().pop(), Some(Ingested::Unreadable(why)) if why.contains("no room")));
+    assert_matches!(outcomes.collect::<Vec<_>>().pop(), Some(Ingested::Unreadable(why)) if why.contains("no room"));
 }
 
 #[test]

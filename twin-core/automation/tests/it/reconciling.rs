@@ -1,6 +1,8 @@
 //! Reconciliation when a box and its cell disagree about a rule or a behaviour's alarm, after a restore, a takeover by
 //! another box, an edit or an upgrade.
 
+use std::assert_matches;
+
 use twin_automation::DefinitionKind;
 use twin_automation::limits::TIMER_SAVE_MS;
 use twin_automation::store::{Assignment, StoreTwin};
@@ -254,7 +256,7 @@ fn rewrite_agenda(store: &mut StoreBox) {
     let Value::Array(states) = &mut fields[2] else { panic!("the third field has the rules") };
     let Value::Array(state) = &mut states[0] else { panic!("a state is a record") };
     state.truncate(6);
-    assert!(matches!(&state[2], Value::Array(phase) if phase[0] == Value::Bool(false)), "that release sees no phase");
+    assert_matches!(&state[2], Value::Array(phase) if phase[0] == Value::Bool(false), "that release sees no phase");
     assert_eq!(state[4], Value::Null, "and no held value");
     store.cell.agenda = rmp_serde::to_vec(&agenda).unwrap();
 }

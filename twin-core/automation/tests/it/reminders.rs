@@ -1,5 +1,7 @@
 //! Reminders.
 
+use std::assert_matches;
+
 use twin_automation::{NewReminder, TwinRequest, TwinResponse};
 use twin_core::refusal::Refusal;
 
@@ -52,7 +54,7 @@ fn reminders_are_bounded() {
         r#"{"in": "PT1M", "evry": "PT1M"}"#,
         &large,
     ] {
-        assert!(matches!(remind(&mut fridge, "r", body), Err(Refusal::Rule(_))), "{body}");
+        assert_matches!(remind(&mut fridge, "r", body), Err(Refusal::Rule(_)), "{body}");
     }
     let accepted = (0..300).filter(|number| remind(&mut fridge, &format!("r{number}"), r#"{"in": "PT1M"}"#).is_ok());
     assert_eq!(accepted.count(), 256);

@@ -1,6 +1,7 @@
 //! Tests of changes with an idempotency key: a scenario for each rule, and random command sequences checked against a
 //! naive model.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -178,13 +179,13 @@ fn a_retry_succeeds_although_the_first_attempt_changed_the_etag() {
     bench.once("k", 1, patch_if(1, etag.clone())).unwrap();
     assert!(bench.once("k", 1, patch_if(1, etag.clone())).unwrap().replayed);
     let refused = bench.once("other", 1, patch_if(1, etag));
-    assert!(matches!(refused, Err(Refusal::PreconditionFailed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::PreconditionFailed { .. }));
 }
 
 #[test]
 fn a_refused_change_does_not_record_its_idempotency_key() {
     let mut bench = Bench::new();
-    assert!(matches!(bench.once("k", 1, patch(1)), Err(Refusal::NotFound { .. })));
+    assert_matches!(bench.once("k", 1, patch(1)), Err(Refusal::NotFound { .. }));
     bench.plain(put(0));
     assert!(!bench.once("k", 1, patch(1)).unwrap().replayed);
 }
@@ -208,7 +209,7 @@ fn deletes_and_reads_refuse_an_idempotency_key() {
     let mut bench = Bench::registered();
     let delete = TwinCommand::Delete { precondition: Precondition::None };
     for command in [delete, TwinCommand::Read] {
-        assert!(matches!(bench.once("k", 1, command), Err(Refusal::Invalid { .. })));
+        assert_matches!(bench.once("k", 1, command), Err(Refusal::Invalid { .. }));
     }
 }
 
@@ -228,7 +229,7 @@ fn a_retry_applies_to_a_recreated_twin_unless_its_precondition_fails() {
     bench.plain(TwinCommand::Delete { precondition: Precondition::None });
     bench.plain(put(7));
     let refused = bench.once("bound", 1, create());
-    assert!(matches!(refused, Err(Refusal::PreconditionFailed { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::PreconditionFailed { .. }));
     assert!(!bench.once("k", 2, patch(3)).unwrap().replayed);
     assert_eq!(bench.n(), Some(3));
 }
@@ -251,7 +252,7 @@ fn at_the_limit_a_new_idempotency_key_is_refused_until_the_oldest_expires() {
     bench.twin = Twin::load(bench.twin.id().clone(), bench.rows.clone()).unwrap();
     bench.pass(Duration::from_millis(retry_after_ms));
     assert!(!bench.once("late", 1, patch(99)).unwrap().replayed);
-    assert!(matches!(bench.once("later", 1, patch(98)), Err(Refusal::KeysUsedUp { .. })), "one went, not more");
+    assert_matches!(bench.once("later", 1, patch(98)), Err(Refusal::KeysUsedUp { .. }), "one went, not more");
     assert!(bench.once("k1", 1, patch(1)).unwrap().replayed);
 }
 
@@ -480,7 +481,7 @@ mod calls {
         opened(call(&mut bench, "one-more", 1));
         assert!(bench.once("change-0", 1, patch(0)).unwrap().replayed);
         bench.once("another", 1, patch(9)).unwrap();
-        assert!(matches!(call(&mut bench, "call-1", 1), Ok(CommandAnswer::CallKnown { .. })));
+        assert_matches!(call(&mut bench, "call-1", 1), Ok(CommandAnswer::CallKnown { .. }));
         assert!(!bench.once("change-0", 1, patch(10)).unwrap().replayed);
     }
 

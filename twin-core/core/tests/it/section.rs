@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::json::{compact_len, hub_len};
@@ -136,7 +138,7 @@ fn a_section_may_be_exactly_as_large_as_its_limit_and_no_larger() {
     let was = tags.clone();
     let too_much =
         tags.apply(vec![set("c", 1), set("b", "y".repeat(rest + 1).as_str())], WallTime::new(1)).unwrap_err();
-    assert!(matches!(too_much, Refusal::TooLarge { limit_bytes: 8192, .. }), "{too_much}");
+    assert_matches!(too_much, Refusal::TooLarge { limit_bytes: 8192, .. });
     assert_eq!(tags, was, "a refused change changes nothing, not even its first operation");
     tags.apply(vec![set("b", "y".repeat(rest).as_str())], WallTime::new(2)).unwrap();
     assert_eq!((hub_len(&tags.to_value()), tags.size_bytes()), (TAGS_BYTES_MAX, TAGS_BYTES_MAX + 13));
@@ -160,7 +162,7 @@ fn the_node_limit_counts_array_elements() {
     reported.apply(vec![set("a", Value::Array(vec![0.into(); NODES_MAX - 1]))], WallTime::new(0)).unwrap();
     assert_eq!(reported.nodes(), NODES_MAX);
     let refusal = reported.apply(vec![set("b", 1)], WallTime::new(1)).unwrap_err();
-    assert!(matches!(&refusal, Refusal::Rule(v) if v.code == "nodes" && v.limit == Some(1024)), "{refusal}");
+    assert_matches!(&refusal, Refusal::Rule(v) if v.code == "nodes" && v.limit == Some(1024));
     assert!(reported.size_bytes() < REPORTED_BYTES_MAX);
 }
 
@@ -175,10 +177,7 @@ fn removing_a_missing_path_and_writing_through_a_leaf_are_refused() {
     }
     for kind in [ChangeKind::Replace(1.into()), ChangeKind::Merge(1.into()), ChangeKind::Remove] {
         let refusal = section.ops_of(at("/a/0", kind)).unwrap_err();
-        assert!(
-            matches!(&refusal, Refusal::Rule(v) if v.code == "path-through-leaf" && v.pointer == "/desired/a"),
-            "{refusal}"
-        );
+        assert_matches!(&refusal, Refusal::Rule(v) if v.code == "path-through-leaf" && v.pointer == "/desired/a");
     }
     assert!(section.ops_of(at("/x/$y", ChangeKind::Replace(1.into()))).is_err());
     assert_eq!(section.ops_of(at("/new/way", ChangeKind::Merge(1.into()))).unwrap().len(), 1);

@@ -1,5 +1,7 @@
 //! Checks views against the tree implementation, which is their reference.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use twin_core::command::{ChangeKind, CommandAnswer, DeviceNote, StateBody, TwinCommand};
@@ -32,7 +34,7 @@ fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), ViewError>) -> String 
 /// Asserts that every view of the twin agrees with its document.
 pub(crate) fn check(twin: &Twin) {
     let Ok(document) = twin.document() else {
-        assert!(matches!(twin.view(&ViewAudience::BackOffice), Err(Refusal::NotFound { .. })));
+        assert_matches!(twin.view(&ViewAudience::BackOffice), Err(Refusal::NotFound { .. }));
         return;
     };
     check_fields(twin);
@@ -242,7 +244,7 @@ fn a_deeply_nested_view_is_refused_without_stack_overflow() {
     let view = TwinView::new(bytes.into());
     assert_eq!(view.reported(), Err(ViewError::Nesting));
     assert_eq!(view.write_reported_json(&mut Vec::new()), Err(ViewError::Nesting));
-    assert!(matches!(view.reported_section(), Err(ViewError::Record(_))));
+    assert_matches!(view.reported_section(), Err(ViewError::Record(_)));
 }
 
 proptest! {

@@ -1,5 +1,6 @@
 //! Tests that a change takes effect once for each twin, and continues automatically.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -184,7 +185,7 @@ async fn the_next_wave_waits_for_the_rule_or_for_an_operator() {
     world.cluster.feature::<Changes>().start(&change, plan, "t").await.unwrap();
     // No device answers.
     let view = in_state(&world.cluster, &change, &[ChangeState::Paused]).await;
-    assert!(matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 10")), "{view:?}");
+    assert_matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 10"), "{view:?}");
     let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
     assert_eq!((counts.total.pending, counts.total.waiting), (10, 20), "{:?}", counts.total);
     assert_eq!(read(&world, "l-0-0").await.0, Some(1.into()));
@@ -219,10 +220,10 @@ async fn a_refused_patch_is_counted_and_does_not_block_other_twins() {
     // No twin could accept this patch, so the change does not start.
     let impossible = plan("tags.kind = 'label'", r#"{"a": "\u0000", "$b": 1}"#);
     let refused = world.cluster.feature::<Changes>().start(&id("bad"), impossible, "t").await;
-    assert!(matches!(refused, Err(ChangeError::Refusal(Refusal::Rule(_)))), "{refused:?}");
+    assert_matches!(refused, Err(ChangeError::Refusal(Refusal::Rule(_))));
     assert_eq!(world.cluster.feature::<Changes>().get(&id("bad")).await, Err(ChangeError::NotFound(id("bad"))));
     let answer = world.call("l-0-0", &TwinCommand::Read).await.unwrap();
-    assert!(matches!(answer, CommandAnswer::Document { .. }));
+    assert_matches!(answer, CommandAnswer::Document { .. });
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

@@ -1,5 +1,7 @@
 //! Changes of many twins over several cells, while leaders change and sites move.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use twin_changes::ChangeTargets;
 use twin_changes::Changes;
@@ -79,7 +81,7 @@ async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leaders_ch
     let view =
         ask_until(&cells, async |first| first.feature::<Changes>().get(&change).await, |view| view.hold.is_some())
             .await;
-    assert!(matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 300")), "{view:?}");
+    assert_matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 300"), "{view:?}");
     assert_eq!((view.twins, prices(&cells, &b).await, prices(&cells, &c).await), (900, vec![2.into()], vec![1.into()]));
 
     // A store that was already changed swaps cells with a store that is still waiting. Then a twin is deleted, and
@@ -87,7 +89,7 @@ async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leaders_ch
     cells.move_to(&b, "first").await;
     cells.move_to(&a, "berlin").await;
     let deleted = cells.ask(&c, "c-0", || TwinCommand::Delete { precondition: Precondition::None }).await;
-    assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+    assert_matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. }));
     put(&cells, &b, "c-0").await;
 
     ask_until(

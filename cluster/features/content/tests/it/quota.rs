@@ -1,5 +1,6 @@
 //! The quota under concurrent uploads.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -41,7 +42,7 @@ async fn an_upload_that_the_leader_refuses_leaves_no_file() {
     let on_leader = three.nodes[active].cluster.feature::<Contents>();
     let running = begin(&on_leader, 1, QUOTA_BYTES).await.unwrap();
     let refused = standby.cluster.feature::<Contents>().put("late", "bytes".into()).await;
-    assert!(matches!(refused, Err(ContentError::Full(_))), "{refused:?}");
+    assert_matches!(refused, Err(ContentError::Full(_)));
     assert_eq!(file_count(standby.directory.path()), 0);
     drop((running, on_leader));
     three.stop().await;

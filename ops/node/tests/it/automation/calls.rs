@@ -1,5 +1,6 @@
 //! Calls of behaviours through REST and the SDK, and the methods that behaviours invoke.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,17 +85,18 @@ async fn gateways_and_store_tokens_call_only_their_own_site_and_code_sees_who_ca
     let gateway = &store.gateway;
     client.put("twins/foreign", json!({})).expect(201);
     client.put("behaviours/shelf", json!({"on": ["call"], "code": SHELF})).expect(201);
-    assert!(matches!(gateway.call(&id("t"), "add", &1).await, Err(CallError::NotCallable(_))));
+    assert_matches!(gateway.call(&id("t"), "add", &1).await, Err(CallError::NotCallable(_)));
     client.put("behaviours/shelf", json!({"on": ["call"], "fromGateways": true})).expect(200);
     client.put("sites/store", json!({"timeZone": "Asia/Kolkata"})).expect(200);
     assert_eq!(
         json!(gateway.call(&id("t"), "who", &()).await.unwrap()),
         json!([{"kind": "gateway", "name": "g1"}, "+05:30"])
     );
-    assert!(
-        matches!(gateway.call(&id("t"), "take", &()).await, Err(CallError::Refused { code, .. }) if code == "sold-out")
+    assert_matches!(
+        gateway.call(&id("t"), "take", &()).await,
+        Err(CallError::Refused { code, .. }) if code == "sold-out"
     );
-    assert!(matches!(gateway.call(&id("foreign"), "add", &1).await, Err(CallError::Node(Refusal::NotFound { .. }))));
+    assert_matches!(gateway.call(&id("foreign"), "add", &1).await, Err(CallError::Node(Refusal::NotFound { .. })));
 
     let call_as = |scope: &str, twin: &str| {
         let name = format!("{scope}-{twin}");

@@ -1,6 +1,7 @@
 //! Parses the alert rules. Only a minimal subset of YAML is supported, and anything else fails the test. If `promtool`
 //! is installed, the tests also use it to check that the rules are valid and that every alert fires.
 
+use std::assert_matches;
 use std::process::Command;
 
 use twin_visible_skip::skipped;
@@ -38,7 +39,7 @@ pub fn read() -> Vec<Alert> {
             continue;
         }
         let Some(alert) = alerts.last_mut() else {
-            assert!(matches!((depth, key), (0, "groups") | (2, "- name") | (4, "rules")), "{at}");
+            assert_matches!((depth, key), (0, "groups") | (2, "- name") | (4, "rules"), "{at}");
             continue;
         };
         match (depth, key) {
@@ -55,7 +56,7 @@ pub fn read() -> Vec<Alert> {
             }
             (8, "labels" | "annotations") => assert!(value.is_empty(), "{at}"),
             (10, "severity") => {
-                assert!(matches!(value, "page" | "ticket"), "{at}");
+                assert_matches!(value, "page" | "ticket", "{at}");
                 value.clone_into(&mut alert.severity);
             }
             (10, "summary") => alert.summary = quoted(value, &at),

@@ -1,5 +1,6 @@
 //! Tests a change of many twins while its leader is killed.
 
+use std::assert_matches;
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ fn fleet_change_resumes_after_leader_kill_and_applies_once_per_twin() {
     let mut three = Three::start();
     let mut lines = String::new();
     for site in ["store-1", "store-2"] {
-        assert!(matches!(answer(three.any(), "PUT", &format!("sites/{site}"), Some(json!({}))).0, 200 | 201));
+        assert_matches!(answer(three.any(), "PUT", &format!("sites/{site}"), Some(json!({}))).0, 200 | 201);
         for n in 0..TWINS / 2 {
             let twin =
                 json!({"id": format!("{site}-{n}"), "site": site, "tags": {"kind": "label"}, "desired": {"price": 1}});
@@ -28,7 +29,7 @@ fn fleet_change_resumes_after_leader_kill_and_applies_once_per_twin() {
 
     let change = json!({"id": "prices", "where": "tags.kind = 'label'", "desired": {"price": 2}, "settle": "PT0S"});
     let (status, begun) = answer(three.any(), "POST", "changes", Some(change.clone()));
-    assert!(matches!(status, 200 | 201), "{begun}");
+    assert_matches!(status, 200 | 201, "{begun}");
     for _ in 0..2 {
         // Kills the leader in the middle of the change, unless the machine is so busy that the change finishes first.
         let poll = || answer(three.any(), "GET", "changes/prices", None).1;

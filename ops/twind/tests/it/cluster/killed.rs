@@ -1,5 +1,6 @@
 //! Tests killing and pausing the nodes of a cluster.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ async fn paused_leader_blocks_no_gateway_and_serves_no_stale_reads() {
     reporting.wait_for_progress();
     let old = three.active();
     let put = |node: &Twind, value: u64| answer(node, "PUT", "twins/t", Some(json!({"desired": {"v": value}}))).0;
-    assert!(matches!(put(three.members[old].process(), 1), 200 | 201));
+    assert_matches!(put(three.members[old].process(), 1), 200 | 201);
     three.members[old].process().signal("-STOP");
     let other = three.members[(old + 1) % 3].process();
     wait_for("another node takes over", || put(other, 2), |status| *status == 200);
@@ -88,8 +89,9 @@ async fn paused_leader_blocks_no_gateway_and_serves_no_stale_reads() {
         }
         for status in by_new_token {
             let status = status.join().unwrap();
-            assert!(
-                matches!(status, 200 | 503),
+            assert_matches!(
+                status,
+                200 | 503,
                 "the resumed node refused a token that was created during its pause: {status}"
             );
         }

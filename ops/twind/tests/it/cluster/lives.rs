@@ -1,5 +1,6 @@
 //! Tests clusters that were recovered from a surviving node's disk, or restored from a backup.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
@@ -19,7 +20,7 @@ async fn cluster_without_majority_is_recovered_from_one_disk() {
     let survivor = three.active();
     // This write is only in the log: no gateway will resend it, and no checkpoint has it yet.
     let said = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "closed"}})));
-    assert!(matches!(said.0, 200 | 201));
+    assert_matches!(said.0, 200 | 201);
     // Waits for replication, because the survivor may have lost leadership by now.
     three.members[survivor].wait_for_replicated("twins/sign/desired/text", &json!("closed"));
     for member in three.members.iter_mut().filter(|member| *member.name != format!("n{}", survivor + 1)) {
@@ -70,7 +71,7 @@ async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     let take = || try_back_up(three.members[standby].process(), &backup).err();
     wait_for("a backup is taken", take, Option::is_none);
     let put = |node: &Twind, text: &str| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": text}}))).0;
-    assert!(matches!(put(three.any(), "open"), 200 | 201));
+    assert_matches!(put(three.any(), "open"), 200 | 201);
 
     // The restored node takes the peer address of one of the cluster's nodes.
     three.members[standby].kill();
@@ -130,7 +131,7 @@ fn nodes_joining_a_restored_node_replicate_all_its_data() {
 fn recovered_node_and_its_old_cluster_never_both_serve() {
     let mut three = Three::start();
     let put = |node: &Twind| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}}))).0;
-    assert!(matches!(put(three.any()), 200 | 201));
+    assert_matches!(put(three.any()), 200 | 201);
     let at = (three.active() + 1) % 3;
     three.members[at].wait_for_replicated("twins/sign/desired/text", &json!("open"));
     three.members[at].kill();

@@ -1,5 +1,6 @@
 //! Tests requests that are in progress on a node while it hands over leadership.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -77,7 +78,7 @@ fn drain_during<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instan
 #[twin_sim_kernel::test]
 fn in_flight_requests_end_promptly_after_leadership_handover() {
     let three = Three::start();
-    assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({}))).0, 200 | 201));
+    assert_matches!(answer(three.any(), "PUT", "twins/t", Some(json!({}))).0, 200 | 201);
     // Up to three attempts, because any single one can be slow on a busy machine.
     let is_refused_at_once = || {
         let open = |node: &Twind| {

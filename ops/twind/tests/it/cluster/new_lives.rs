@@ -1,5 +1,6 @@
 //! Tests nodes that restart with a rolled-back disk, a new address, or a missing membership file.
 
+use std::assert_matches;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -130,7 +131,7 @@ fn node_rolled_back_only_in_a_further_cell_rejoins_and_votes_again() {
 #[twin_sim_kernel::test]
 fn nodes_restarted_at_new_addresses_find_each_other_through_join_flag() {
     let mut three = Three::start();
-    assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201));
+    assert_matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201);
     for member in &mut three.members {
         member.kill();
         member.change_address(&three.wires);

@@ -1,5 +1,6 @@
 //! The three-node cluster that tests run against.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -255,7 +256,7 @@ impl Three {
     /// Adds a gateway to the site `store`, and enables open enrolment for the site. Retries across spurious elections.
     pub fn admit_gateway(&self, name: &str) -> Credentials {
         let site = answer(self.any(), "PUT", "sites/store", Some(json!({"enrolment": "open"})));
-        assert!(matches!(site.0, 200 | 201), "{site:?}");
+        assert_matches!(site.0, 200 | 201, "{site:?}");
         // An attempt whose response was lost may have created the gateway, so each attempt uses a new name.
         let attempts = Cell::new(0);
         let admit = || {

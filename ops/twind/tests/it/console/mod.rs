@@ -14,6 +14,7 @@ mod settings;
 mod shop_floor;
 mod store_manager;
 
+use std::assert_matches;
 use std::process::Command;
 
 use serde_json::json;
@@ -44,14 +45,14 @@ const LYON_IS_LATE: &str = "
 fn populate(three: &Three) {
     let put = |method: &str, path: &str, body| {
         let (status, said) = answer(three.any(), method, path, Some(body));
-        assert!(matches!(status, 200 | 201), "{path}: {said}");
+        assert_matches!(status, 200 | 201, "{path}: {said}");
     };
     put("PUT", "sites/kassel", json!({ "enrolment": "open" }));
     put("PUT", "sites/lyon", json!({ "enrolment": "open" }));
     let gateway = json!({ "name": "gw-01", "title": "above aisle 6" });
     let (status, said) = answer(three.any(), "POST", "sites/kassel/gateways", Some(gateway));
     // 409 means that an earlier attempt added the gateway, and its response was lost.
-    assert!(matches!(status, 201 | 409), "{said}");
+    assert_matches!(status, 201 | 409, "{said}");
     let tags = json!({ "title": MARKUP, "aisle": MARKUP });
     put(
         "PUT",

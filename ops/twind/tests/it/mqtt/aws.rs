@@ -1,5 +1,6 @@
 //! Tests classic device shadows with AWS's SDK and with a raw MQTT client.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mqtt_proto::v5::{Connect, PubackReasonCode};
@@ -300,7 +301,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
     let mut clients = ["one", "other"].map(|id| {
         let mut client = Client::connect_as(&node, &certificate);
         client.send5(Connect::new(id.into(), KEEP_ALIVE_S));
-        assert!(matches!(client.read5(), Some(Packet5::Connack(_))));
+        assert_matches!(client.read5(), Some(Packet5::Connack(_)));
         client
     });
     // Two connections of one thing publish alternately.

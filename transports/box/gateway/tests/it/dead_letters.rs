@@ -1,5 +1,7 @@
 //! Tests of replaying and discarding dead letters on a running gateway.
 
+use std::assert_matches;
+
 use serde_json::json;
 use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
@@ -34,10 +36,10 @@ async fn replayable_dead_letters_are_replayed_once_and_useless_ones_discarded() 
     node.world.refuse(|_, _| None);
     let page = gateway.dead_letter_page(None, 2);
     assert_eq!((page.letters.len(), page.more, page.dropped), (2, true, 0));
-    assert!(matches!(page.letters[1].outlook, Outlook::None(_)), "{page:?}");
+    assert_matches!(page.letters[1].outlook, Outlook::None(_), "{page:?}");
     let wrong_id = page.letters[1].id;
     let error = gateway.replay_dead_letter(wrong_id).await.unwrap_err();
-    assert!(matches!(error, ReplayError::NotReplayed(NotReplayed::Useless { .. })), "{error}");
+    assert_matches!(error, ReplayError::NotReplayed(NotReplayed::Useless { .. }));
 
     let replayed = gateway.replay_dead_letters().await.unwrap();
     assert_eq!((replayed.receipts.len(), replayed.outdated, replayed.useless), (2, 0, 1));

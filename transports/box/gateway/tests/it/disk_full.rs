@@ -2,6 +2,7 @@
 //! continues, and everything resumes once space is freed. They use an in-memory disk, or a real tmpfs of a few
 //! megabytes.
 
+use std::assert_matches;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,7 +91,7 @@ async fn full_disk_refuses_reports_keeps_durable_ones_and_recovers() {
     disk.leave_room(Some(0));
     let (_, mut last) = fill(&gateway).await;
     let refused = gateway.report(&label, &json!({"n": 21})).await.unwrap_err();
-    assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
+    assert_matches!(&refused, ReportError::Append(AppendError::NoRoom { .. }));
     assert!(refused.is_full() && refused.retry_after() >= Some(Duration::from_secs(1)), "{refused}");
     let told = refused.to_string();
     assert!(told.contains("/faulty/outbox.redb") && told.contains("free some space"), "{told}");
@@ -146,7 +147,7 @@ async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
         report_at(&gateway, &label, json!({"n": 51}), "source", 500).await.unwrap_err(),
         gateway.report(&id("new"), &json!({"n": 1})).await.unwrap_err(),
     ] {
-        assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
+        assert_matches!(&refused, ReportError::Append(AppendError::NoRoom { .. }));
     }
     assert!(!found.is_finished(), "a position is promised by the disk only");
     disk.leave_room(None);
@@ -166,7 +167,7 @@ async fn gateway_blocked_on_a_full_disk_shuts_down_and_reopens() {
     let (_, waiting) = fill(&gateway).await;
     assert!(!within("the end", gateway.shutdown()).await);
     let error = within("an answer", waiting).await.unwrap().unwrap_err();
-    assert!(matches!(error, ReportError::NotDurable { .. }), "{error}");
+    assert_matches!(error, ReportError::NotDurable { .. });
     drop(gateway);
     let gateway = Gateway::open(options(&node, &disk)).unwrap();
     assert!(gateway.status().backlog_messages >= 1);
@@ -229,7 +230,7 @@ async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
         disk.leave_room(None);
         // The report was either refused with `NoRoom`, or is durable now.
         if let Err(refused) = within("an answer", last).await.unwrap() {
-            assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
+            assert_matches!(&refused, ReportError::Append(AppendError::NoRoom { .. }));
             until("reports are taken again", || !gateway.status().disk_full).await;
             report_at(&gateway, &label, json!({"n": 999}), "source", 1).await.unwrap();
         }
@@ -274,7 +275,7 @@ async fn real_full_disk_refuses_reports_and_recovers() {
     gateway.report(&label, &json!({"n": 1})).await.unwrap();
     let (promised, waiting) = fill(&gateway).await;
     let refused = gateway.report(&label, &json!({"n": 2})).await.unwrap_err();
-    assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
+    assert_matches!(&refused, ReportError::Append(AppendError::NoRoom { .. }));
     // The operator frees space.
     let status = std::process::Command::new("mount").args(["-o", "remount,size=64m"]).arg(mounted.0.path()).status();
     assert!(status.unwrap().success());

@@ -1,5 +1,6 @@
 //! Tests that a refused message blocks no other device and is never silently lost.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,8 +31,9 @@ async fn permanently_refused_message_becomes_a_dead_letter_and_later_ones_succee
         receipts.push(gateway.report(&label, &json!({ "n": n })).await.unwrap());
     }
     within("the ack", receipts[3].acked()).await.unwrap();
-    assert!(
-        matches!(within("the refusal", receipts[1].acked()).await, Err(NotAcked::Refused(refusal)) if *refusal == rule())
+    assert_matches!(
+        within("the refusal", receipts[1].acked()).await,
+        Err(NotAcked::Refused(refusal)) if *refusal == rule()
     );
     assert_eq!(receipts[0].fate(), Some(Ok(())));
     assert_eq!(node.world.reported(&label), r#"{"n":4}"#);
@@ -101,8 +103,9 @@ async fn old_gateways_late_report_is_superseded_after_roaming() {
     // Gateway `b` hears from the device and takes it over.
     within("b's ack", b.report(&label, &json!({"by": "b"})).await.unwrap().acked()).await.unwrap();
     stopped.store(false, Ordering::Relaxed);
-    assert!(
-        matches!(within("a's refusal", late.acked()).await, Err(NotAcked::Refused(refusal)) if *refusal == Refusal::Superseded)
+    assert_matches!(
+        within("a's refusal", late.acked()).await,
+        Err(NotAcked::Refused(refusal)) if *refusal == Refusal::Superseded
     );
     assert_eq!(node.world.reported(&label), r#"{"by":"b"}"#);
     assert_eq!(a.dead_letters().len(), 1);
@@ -151,7 +154,7 @@ async fn reused_device_index_inherits_neither_id_nor_receipts() {
     until("the refusal", || gateway.refusal(&typo).is_some()).await;
     let release = async { gateway.detach(&typo) };
     let (one, other, ()) = tokio::join!(first.acked(), second.acked(), release);
-    assert!(matches!((one, other), (Err(NotAcked::Refused(_)), Err(NotAcked::Refused(_)))));
+    assert_matches!((one, other), (Err(NotAcked::Refused(_)), Err(NotAcked::Refused(_))));
     within("the ack", gateway.event(&fridge, "door", &json!(1)).await.unwrap().acked()).await.unwrap();
     assert_eq!((first.fate(), gateway.status().devices), (Some(Err(NotAcked::Forgotten)), 1));
 }

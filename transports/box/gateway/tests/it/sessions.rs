@@ -1,5 +1,6 @@
 //! Tests of reports over a real session: acks, reconnects and restarts.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use serde_json::json;
@@ -19,7 +20,7 @@ async fn report_is_acked_and_appears_in_the_twin() {
     let receipt = gateway.report(&label, &json!({"price": 1.5, "unit": {"name": "kg"}})).await.unwrap();
     within("the ack", receipt.acked()).await.unwrap();
     assert_eq!(node.world.reported(&label), r#"{"price":1.5,"unit":{"name":"kg"}}"#);
-    assert!(matches!(gateway.link(&label), TwinLink::Attached(_)));
+    assert_matches!(gateway.link(&label), TwinLink::Attached(_));
     assert_eq!(gateway.status().backlog_messages, 0);
     let view = within("the reading", gateway.get(&label)).await.unwrap();
     assert_eq!(to_compact(&view.reported().unwrap()), r#"{"price":1.5,"unit":{"name":"kg"}}"#);

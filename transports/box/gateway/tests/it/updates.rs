@@ -1,5 +1,7 @@
 //! Tests of prepared properties, receipts for many messages, and a full path dictionary.
 
+use std::assert_matches;
+
 use serde_json::json;
 use twin_core::command::{StateBody, TwinCommand};
 use twin_core::refusal::Refusal;
@@ -112,7 +114,7 @@ async fn batch_receipt_waits_for_all_reports_and_returns_a_refusal() {
     assert_eq!(node.world.reported(&id("d299")), r#"{"n":299}"#);
     let receipts =
         gateway.report_all(vec![Report::new(id("d1"), patch(7)), Report::new(refused, patch(7))]).await.unwrap();
-    assert!(matches!(within("the refusal", receipts.acked()).await, Err(NotAcked::Refused(_))));
+    assert_matches!(within("the refusal", receipts.acked()).await, Err(NotAcked::Refused(_)));
     assert_eq!(node.world.reported(&id("d1")), r#"{"n":7}"#);
 }
 

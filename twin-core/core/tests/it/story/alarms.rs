@@ -1,6 +1,8 @@
 //! Tests of alarms, which are numbered per `Stay`, accepted even from a device's former gateways, and stored for later
 //! reads.
 
+use std::assert_matches;
+
 use twin_core::alarm::{Alarm, RecordedAlarm, Severity};
 use twin_core::command::{CommandAnswer, MessageSender, Precondition, TwinCommand};
 use twin_core::event::TwinEventKind;
@@ -129,8 +131,8 @@ fn invalid_alarms_are_refused_and_change_nothing() {
     };
     assert_eq!(limit_bytes, ALARM_PAYLOAD_BYTES_MAX as u64);
     let nameless = Alarm { name: String::new(), ..warm(Value::Null) };
-    assert!(matches!(twin.raise(&bs1, 1, nameless).answer, Err(Refusal::Invalid { .. })));
-    assert!(matches!(twin.lose(&bs1, 0, 1), Err(Refusal::Invalid { .. })));
+    assert_matches!(twin.raise(&bs1, 1, nameless).answer, Err(Refusal::Invalid { .. }));
+    assert_matches!(twin.lose(&bs1, 0, 1), Err(Refusal::Invalid { .. }));
     let two = TwinCommand::Alarm {
         provenance: <_>::default(),
         sender: bs1.clone(),
@@ -138,7 +140,7 @@ fn invalid_alarms_are_refused_and_change_nothing() {
         last: Seq::new(2),
         alarm: Some(Box::new(warm(Value::Null))),
     };
-    assert!(matches!(twin.step(two).answer, Err(Refusal::Invalid { .. })));
+    assert_matches!(twin.step(two).answer, Err(Refusal::Invalid { .. }));
     assert!(twin.alarms().is_empty() && twin.rows.alarms.is_none());
 }
 

@@ -1,5 +1,7 @@
 //! Tests of availability declarations, and of the time of a device's last activity.
 
+use std::assert_matches;
+
 use twin_core::availability::{AvailabilityState, Declaration, DeviceAvailability, UnknownValue};
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::report::PackedReport;
@@ -62,7 +64,7 @@ fn only_the_attached_gateway_may_declare_availability_and_only_changes_are_store
     assert!(twin.declare("bs1", attachment, 3, offline()).changed.is_empty(), "the same state");
     let mut too_long = offline();
     too_long.reason = "x".repeat(201);
-    assert!(matches!(twin.declare("bs1", attachment, 4, too_long).answer, Err(Refusal::Invalid { .. })));
+    assert_matches!(twin.declare("bs1", attachment, 4, too_long).answer, Err(Refusal::Invalid { .. }));
     assert_eq!(twin.declared(), Some(AvailabilityState::Offline));
 }
 

@@ -1,5 +1,7 @@
 //! Tests of `ChangeBoth`, which changes `desired` and `reported` atomically, and of unnumbered events.
 
+use std::assert_matches;
+
 use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
@@ -29,7 +31,7 @@ fn change_both_creates_a_twin_with_the_change_in_one_step() {
         other => other,
     };
     let given = || change(Some(r#"{"a": 1}"#), Some(r#"{"a": 0}"#), None);
-    assert!(matches!(twin.step(given()).answer, Err(Refusal::NotFound { .. })), "it may make none");
+    assert_matches!(twin.step(given()).answer, Err(Refusal::NotFound { .. }), "it may make none");
     for refused in [change(Some(r#"{"bad.key": 1}"#), None, None), change(Some(r#"{"a": 1}"#), None, Some(0))] {
         let step = twin.step(making(refused));
         assert!(step.answer.is_err() && !twin.twin.exists(), "{step:?}");
@@ -63,13 +65,13 @@ fn both_sections_change_or_neither() {
         (Ok(2), Ok(json(r#"{"a": 1, "b": 2}"#)), Ok(json(r#"{"a": 0}"#)))
     );
     let kinds: Vec<_> = step.events.iter().map(|event| &event.kind).collect();
-    assert!(matches!(kinds[..], [TwinEventKind::Desired { .. }, TwinEventKind::Reported { .. }]), "{kinds:?}");
+    assert_matches!(kinds[..], [TwinEventKind::Desired { .. }, TwinEventKind::Reported { .. }], "{kinds:?}");
     let before = twin.twin.clone();
     // If either section's change is invalid, the other section's change is refused too. An outdated version
     // precondition also refuses both changes.
     let bad = r#"{"bad.key": 1}"#;
     for refused in [change(Some(r#"{"a": 3}"#), Some(bad), None), change(Some(bad), Some(r#"{"a": 3}"#), None)] {
-        assert!(matches!(twin.step(refused).answer, Err(Refusal::Rule(_))));
+        assert_matches!(twin.step(refused).answer, Err(Refusal::Rule(_)));
         assert_eq!(twin.twin, before);
     }
     let old = twin.step(change(Some(r#"{"a": 3}"#), Some(r#"{"a": 3}"#), Some(1)));

@@ -1,5 +1,7 @@
 //! Tests of gateways' `Stay`s (periods of serving a device), attachments, events and method calls.
 
+use std::assert_matches;
+
 use twin_core::command::{CommandAnswer, MessageSender, MethodCallOutcome, Precondition, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
@@ -15,9 +17,9 @@ use super::{Stored, gateway, json, sender, set};
 fn a_report_never_creates_a_twin_and_attach_does_only_where_enrolment_is_open() {
     let mut twin = Stored::new();
     let bs1 = sender("bs1", 1, 1);
-    assert!(matches!(twin.report(&bs1, 1, vec![]), Err(Refusal::NotFound { .. })));
-    assert!(matches!(twin.attach(&bs1, 0), Err(Refusal::NotFound { .. })));
-    assert!(matches!(twin.event(&bs1, 1, 1), Err(Refusal::NotFound { .. })));
+    assert_matches!(twin.report(&bs1, 1, vec![]), Err(Refusal::NotFound { .. }));
+    assert_matches!(twin.attach(&bs1, 0), Err(Refusal::NotFound { .. }));
+    assert_matches!(twin.event(&bs1, 1, 1), Err(Refusal::NotFound { .. }));
     let step = twin.step(TwinCommand::Attach {
         sender: bs1,
         saw: AttachmentNo::new(0),
@@ -25,11 +27,14 @@ fn a_report_never_creates_a_twin_and_attach_does_only_where_enrolment_is_open() 
         is_new: true,
         knows: <_>::default(),
     });
-    assert!(
-        matches!(step.answer, Ok(CommandAnswer::Attached { attachment, desired_version, .. }) if attachment.get() == 1 && desired_version.get() == 1)
+    assert_matches!(
+        step.answer,
+        Ok(CommandAnswer::Attached { attachment, desired_version, .. })
+            if attachment.get() == 1 && desired_version.get() == 1
     );
-    assert!(
-        matches!(step.events[..], [ref a, ref b] if a.kind == TwinEventKind::Created && matches!(b.kind, TwinEventKind::Attached { .. }))
+    assert_matches!(
+        step.events[..],
+        [ref a, ref b] if a.kind == TwinEventKind::Created && matches!(b.kind, TwinEventKind::Attached { .. })
     );
     assert_eq!(twin.document().site, SiteId::new("store-1").unwrap());
 }
@@ -134,7 +139,7 @@ fn after_a_detach_method_calls_are_refused_but_reports_still_apply() {
     assert_eq!(twin.report(&bs1, 1, vec![set("/a", 1)]), Ok(CommandAnswer::Done));
     assert_eq!(twin.document().gateway, None);
     let call = TwinCommand::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1 };
-    assert!(matches!(twin.step(call).answer, Err(Refusal::NotConnected { .. })));
+    assert_matches!(twin.step(call).answer, Err(Refusal::NotConnected { .. }));
     assert_eq!(twin.attach(&sender("bs2", 1, 1), 1), Ok(2));
     assert_eq!(twin.step(TwinCommand::Detach { sender: bs1 }).answer, Err(Refusal::Superseded));
 }
@@ -205,7 +210,7 @@ fn a_gateway_whose_mark_was_evicted_must_attach_again() {
 fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
     let mut twin = Stored::registered();
     let call = || TwinCommand::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1000 };
-    assert!(matches!(twin.step(call()).answer, Err(Refusal::NotConnected { .. })));
+    assert_matches!(twin.step(call()).answer, Err(Refusal::NotConnected { .. }));
     twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     for number in 1..=OPEN_CALLS_MAX as u64 {
         assert_eq!(
@@ -213,13 +218,13 @@ fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
             Ok(CommandAnswer::CallOpened { call: CallNo::new(number), gateway: gateway("bs1") })
         );
     }
-    assert!(matches!(twin.step(call()).answer, Err(Refusal::Busy { .. })));
+    assert_matches!(twin.step(call()).answer, Err(Refusal::Busy { .. }));
     let loaded = Twin::load(twin.twin.id().clone(), twin.rows.clone()).unwrap();
     assert_eq!(loaded.stale_calls().len(), OPEN_CALLS_MAX);
     let close = TwinCommand::CloseCall { call: CallNo::new(3), end: MethodCallOutcome::Unknown };
     assert_eq!(twin.step(close.clone()).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.step(close).answer, Ok(CommandAnswer::Duplicate));
-    assert!(matches!(twin.step(call()).answer, Ok(CommandAnswer::CallOpened { call, .. }) if call.get() == 9));
+    assert_matches!(twin.step(call()).answer, Ok(CommandAnswer::CallOpened { call, .. }) if call.get() == 9);
 }
 
 /// Each step of the scenario advances the clock by one second.

@@ -1,5 +1,7 @@
 //! Tests of a twin restored from a backup, whose gateways have seen later state.
 
+use std::assert_matches;
+
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, StateBody, TwinCommand};
 use twin_core::numbers::{Floor, OutboxId, Seq, Version};
 use twin_core::recovery::{CounterRaise, LINEAGE_SPAN};
@@ -149,7 +151,7 @@ fn of_two_gateways_that_attached_after_the_backup_the_later_one_wins_whichever_c
     }
     // A gateway that saw an older attachment than the backup's gets a conflict, as usual.
     let mut now = restored(&live);
-    assert!(matches!(now.attach(&later, 0), Err(Refusal::Conflict { .. })));
+    assert_matches!(now.attach(&later, 0), Err(Refusal::Conflict { .. }));
 }
 
 #[test]

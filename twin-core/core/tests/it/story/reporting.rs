@@ -1,5 +1,6 @@
 //! Tests of reports and their sequence numbers.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::{Stored, gateway, json, path, sender, set};
 fn a_registered_device_attaches_reports_and_is_read() {
     let mut twin = Stored::new();
     let step = twin.put(r#"{"aisle": 4}"#, r#"{"price": 9.5}"#);
-    assert!(matches!(step.answer, Ok(CommandAnswer::Document { created: true, .. })));
+    assert_matches!(step.answer, Ok(CommandAnswer::Document { created: true, .. }));
     assert_eq!(step.events.iter().map(|e| &e.kind).collect::<Vec<_>>(), [&TwinEventKind::Created]);
     let document = twin.document();
     assert_eq!(document.steering_etag, "1-1-1");
@@ -30,8 +31,9 @@ fn a_registered_device_attaches_reports_and_is_read() {
     assert_eq!(twin.attach(&bs1, 0), Ok(1));
     let step = twin.state(&bs1, 1, 1, StateBody::Report(vec![set("/battery", 97), set("/screen/on", true)]));
     assert_eq!(step.answer, Ok(CommandAnswer::Done));
-    assert!(
-        matches!(&step.events[0].kind, TwinEventKind::Reported { version, ops } if version.get() == 2 && ops.paths().count() == 2)
+    assert_matches!(
+        &step.events[0].kind,
+        TwinEventKind::Reported { version, ops } if version.get() == 2 && ops.paths().count() == 2
     );
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot], "a report writes the hot row only");
     let document = twin.document();
@@ -83,7 +85,7 @@ fn sequence_numbers_apply_once_in_order_and_ranges_may_overlap() {
     assert_eq!(twin.state(&bs1, 2, 5, report(5)).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.document().reported.as_object().unwrap()["a"], 5.into());
     for (first, last) in [(0, 1), (7, 6), (1, u64::MAX)] {
-        assert!(matches!(twin.state(&bs1, first, last, report(0)).answer, Err(Refusal::Invalid { .. })));
+        assert_matches!(twin.state(&bs1, first, last, report(0)).answer, Err(Refusal::Invalid { .. }));
     }
 }
 
@@ -92,7 +94,7 @@ fn a_refused_report_blocks_later_ones_until_it_is_declared_lost() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
-    assert!(matches!(twin.report(&bs1, 1, vec![set("/a.b", 1)]), Err(Refusal::Rule(_))));
+    assert_matches!(twin.report(&bs1, 1, vec![set("/a.b", 1)]), Err(Refusal::Rule(_)));
     assert_eq!(twin.report(&bs1, 2, vec![set("/a", 1)]), Err(Refusal::Gap { next: Seq::new(1) }));
     assert_eq!(twin.state(&bs1, 1, 1, StateBody::Lost).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.report(&bs1, 2, vec![set("/a", 1)]), Ok(CommandAnswer::Done));

@@ -1,5 +1,7 @@
 //! Tests of the back office's writes, and of the device's convergence on them.
 
+use std::assert_matches;
+
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
@@ -17,8 +19,9 @@ fn a_desired_property_goes_from_pending_to_delivered_to_applied() {
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
     let step = twin.patch("", ChangeKind::Merge(json(r#"{"price": 5, "led": {"on": true}, "empty": {}}"#)));
-    assert!(
-        matches!(&step.events[0].kind, TwinEventKind::Desired { version, gateway: Some(to), .. } if version.get() == 2 && *to == gateway("bs1"))
+    assert_matches!(
+        &step.events[0].kind,
+        TwinEventKind::Desired { version, gateway: Some(to), .. } if version.get() == 2 && *to == gateway("bs1")
     );
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Desired]);
     assert_eq!(twin.convergence("/price"), "pending");
@@ -77,7 +80,7 @@ fn a_rejection_survives_acknowledgements_until_the_value_is_changed_or_reported(
         reason: "negative".into(),
     };
     let step = twin.state(&bs1, 1, 1, reject(2));
-    assert!(matches!(&step.events[0].kind, TwinEventKind::Rejected { reason, .. } if reason == "negative"));
+    assert_matches!(&step.events[0].kind, TwinEventKind::Rejected { reason, .. } if reason == "negative");
     assert_eq!(
         twin.document().convergence,
         json(
@@ -98,7 +101,7 @@ fn a_rejection_survives_acknowledgements_until_the_value_is_changed_or_reported(
     twin.report(&bs1, 5, vec![set("/price", 5)]).unwrap();
     assert_eq!(twin.convergence("/price"), "applied");
     let long = StateBody::DesiredRejected { path: path("/price"), version: Version::new(3), reason: "r".repeat(2000) };
-    assert!(matches!(twin.state(&bs1, 6, 6, long).answer, Err(Refusal::TooLarge { .. })));
+    assert_matches!(twin.state(&bs1, 6, 6, long).answer, Err(Refusal::TooLarge { .. }));
 }
 
 #[test]
@@ -109,25 +112,25 @@ fn preconditions_compare_the_steering_etag() {
         desired: None,
         precondition: Precondition::AnyOf(vec![etag.into(), "x".into()]),
     };
-    assert!(matches!(twin.step(steer("1-1-1")).answer, Err(Refusal::PreconditionFailed { .. })));
+    assert_matches!(twin.step(steer("1-1-1")).answer, Err(Refusal::PreconditionFailed { .. }));
     let delete = |precondition| TwinCommand::Delete { precondition };
-    assert!(matches!(twin.step(delete(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. })));
-    assert!(matches!(twin.step(delete(Precondition::None)).answer, Err(Refusal::NotFound { .. })));
+    assert_matches!(twin.step(delete(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. }));
+    assert_matches!(twin.step(delete(Precondition::None)).answer, Err(Refusal::NotFound { .. }));
     let put = |precondition| TwinCommand::Put { site: None, tags: json("{}"), desired: json("{}"), precondition };
-    assert!(matches!(twin.step(put(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. })));
+    assert_matches!(twin.step(put(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. }));
     assert!(twin.step(put(Precondition::Absent)).answer.is_ok());
-    assert!(matches!(twin.step(put(Precondition::Absent)).answer, Err(Refusal::PreconditionFailed { .. })));
+    assert_matches!(twin.step(put(Precondition::Absent)).answer, Err(Refusal::PreconditionFailed { .. }));
     assert_eq!(twin.document().site, SiteId::default_site());
     assert!(twin.step(steer("1-1-1")).answer.is_ok());
     assert_eq!(twin.document().steering_etag, "1-2-1");
-    assert!(matches!(
+    assert_matches!(
         twin.step(steer("1-1-1")).answer,
         Err(Refusal::PreconditionFailed { message }) if message.contains("the etag is \"1-2-1\": get the twin again")
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         twin.step(delete(Precondition::AnyOf(vec!["1-1-1".into()]))).answer,
         Err(Refusal::PreconditionFailed { .. })
-    ));
+    );
     assert!(twin.step(delete(Precondition::AnyOf(vec!["1-2-1".into()]))).answer.is_ok());
 }
 
@@ -135,10 +138,10 @@ fn preconditions_compare_the_steering_etag() {
 fn last_served_by_matches_only_the_last_gateway() {
     let delete = |name| TwinCommand::Delete { precondition: Precondition::LastServedBy(gateway(name)) };
     let mut twin = Stored::registered();
-    assert!(matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. })), "none ever did");
+    assert_matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. }), "none ever did");
     let first = twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     twin.attach(&sender("bs2", 1, 1), first).unwrap();
-    assert!(matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. })), "it moved on");
+    assert_matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. }), "it moved on");
     assert!(twin.step(delete("bs2")).answer.is_ok());
 }
 
@@ -243,9 +246,9 @@ fn put_briefly_leaves_omitted_sections_unchanged() {
 fn a_put_with_one_bad_section_changes_neither() {
     let mut twin = Stored::registered();
     let before = twin.twin.clone();
-    assert!(matches!(twin.put(r#"{"a": 1}"#, r#"{"b.c": 1}"#).answer, Err(Refusal::Rule(_))));
-    assert!(matches!(twin.put(r#"{"a.": 1}"#, r#"{"b": 1}"#).answer, Err(Refusal::Rule(_))));
-    assert!(matches!(twin.put("[]", "{}").answer, Err(Refusal::Rule(_))));
+    assert_matches!(twin.put(r#"{"a": 1}"#, r#"{"b.c": 1}"#).answer, Err(Refusal::Rule(_)));
+    assert_matches!(twin.put(r#"{"a.": 1}"#, r#"{"b": 1}"#).answer, Err(Refusal::Rule(_)));
+    assert_matches!(twin.put("[]", "{}").answer, Err(Refusal::Rule(_)));
     assert_eq!(twin.twin, before);
     let mut absent = Stored::new();
     assert!(absent.put("{}", r#"{"b.c": 1}"#).answer.is_err());
@@ -263,7 +266,7 @@ fn putting_back_the_current_document_changes_nothing() {
         desired: document.desired,
         precondition: Precondition::None,
     });
-    assert!(matches!(step.answer, Ok(CommandAnswer::Document { created: false, .. })));
+    assert_matches!(step.answer, Ok(CommandAnswer::Document { created: false, .. }));
     assert!(step.changed.is_empty() && step.events.is_empty());
     assert_eq!(twin.document().steering_etag, "1-1-1");
 }
