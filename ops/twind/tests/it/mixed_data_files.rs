@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::process::{Twind, start_error, twind};
+use crate::process::{Twind, start_error};
 
 fn id_of(dir: &Path) -> String {
     let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(dir.join("node.json")).unwrap()).unwrap();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::process::{Twind, start_error, twind};
+use crate::process::{Twind, start_error};
 use crate::restored::{back_up, restore};
 
 const VALUE: &str = "a price that appears nowhere else";
