@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub(crate) use twin_client::limits::{CONNECT_TIMEOUT, NODES_MAX, QUESTION_TIMEOUT};
+pub(crate) use twin_client::limits::{CONNECT_TIMEOUT, NODES_MAX, QUERY_TIMEOUT};
 
 /// Timeout for content requests: replicating an upload, or scanning all twins before a deletion. Allows for 4 GiB at 10
 /// Mbit/s between nodes.

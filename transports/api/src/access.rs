@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// The permissions of a token. `steer` includes `read`, and `operate` includes `steer`. `edit` and `report` include no
 /// other scope.
-#[cfg(feature = "openapi")]
-#[derive(utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
     /// Read twins and sites.
@@ -121,4 +121,42 @@ pub struct People {
     pub items: Vec<Person>,
     /// The `cursor` for the next page; null on the last page.
     pub next: Option<String>,
+}
+
+/// The request body for creating a token.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TokenPost {
+    /// The token's name, shown in listings and in the audit log.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub name: String,
+    /// The token's permissions.
+    pub scope: Scope,
+    /// The token's lifetime in seconds, measured by the node's clock. By default, the token never expires.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 316_224_000))]
+    pub expires_in_seconds: Option<u64>,
+    /// Makes the token a shared access policy for Azure's service SDKs, which use it to sign requests instead of
+    /// sending it. The value is the site in which the policy registers devices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub azure_site: Option<String>,
+    /// Limits the token to the twins of this site; deleting the site revokes the token. Not allowed with scope
+    /// `operate` or with `azureSite`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub site: Option<String>,
+    /// In place of `site`: limits the token to the sites for which this condition holds at the time of each request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(example = "site.tags.region = 'north'"))]
+    pub sites: Option<String>,
 }

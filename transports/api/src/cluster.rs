@@ -244,3 +244,62 @@ pub struct Cell {
     /// node that the cell may use.
     pub critical_zone: Option<String>,
 }
+
+/// The request body for inviting a node.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct NodeInvitation {
+    /// Name of a lost, unreachable node to replace. That node is removed once the new one has caught up.
+    pub replace: Option<String>,
+}
+
+/// The request body for making a node leave the cluster.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct NodeLeave {
+    /// Allows the node to leave even if only two nodes would remain. Only one of the two then votes, and writes stop if
+    /// the voting node fails.
+    pub leave_two: Option<bool>,
+}
+
+/// A new cell.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct NewCell {
+    /// The cell's name, made of letters, digits, dots, dashes and underscores.
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"))]
+    pub name: String,
+    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to the node that leads the fewest cells.
+    pub near: Option<String>,
+    /// Restricts the cell's replicas to nodes in this zone, such as `eu/de`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 128, pattern = "^[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*$"))]
+    pub within: Option<String>,
+}
+
+/// The request body for recovering a cell.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CellRecovery {
+    /// The node whose replica the cell is recovered from.
+    pub from: String,
+}
+
+/// The request body for turning balancing on or off.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BalanceSwitch {
+    /// Whether the cluster automatically adds cells and moves sites to balance the load.
+    pub enabled: bool,
+}
+
+/// The latest completed backup, or the backup from which the cluster was restored.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct LastBackup {
+    /// When the backup began; null if no backup is known.
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub last_backup_at: Option<String>,
+}

@@ -12,3 +12,20 @@ pub struct ConsoleCode {
     /// Seconds until the code expires.
     pub expires_in_seconds: u64,
 }
+
+/// The request that exchanges a one-time code for a token.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CodeExchange {
+    #[serde(default)]
+    pub code: String,
+}
+
+/// The request for a sign-in link by e-mail.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LinkRequest {
+    #[serde(default)]
+    pub address: String,
+    /// The console's screen that the link opens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back: Option<String>,
+}

@@ -76,11 +76,12 @@ pub struct ContentTransfer {
 }
 
 /// The rate limit for a site's content downloads.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ContentRate {
     /// The limit in bytes per second, at least 8000. 0 pauses downloads, and null uses the site's spare bandwidth.
+    #[serde(deserialize_with = "Option::deserialize")]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub bytes_per_second: Option<u64>,
 }

@@ -101,3 +101,70 @@ pub struct AcceptedBox {
     /// The gateway's name.
     pub name: String,
 }
+
+/// The request body for inviting boxes.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BoxInvitationPost {
+    /// How many boxes may enrol with the invitation; 1 by default.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 100_000))]
+    pub count: Option<u32>,
+    /// How long the invitation is valid, in seconds; 90 days by default.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 316_224_000))]
+    pub expires_in_seconds: Option<f64>,
+    /// Revoke all earlier invitations. Boxes that have enrolled are unaffected.
+    pub revoke_others: Option<bool>,
+}
+
+/// The request body for accepting a box.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct BoxAcceptance {
+    /// The box's serial number.
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 64, pattern = r"^[A-Za-z0-9._:-]+$"))]
+    pub serial: String,
+    /// The gateway's site, which must exist.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub site: String,
+    /// The gateway's name in its site.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub name: String,
+    /// The box's public key. If absent, the serial number is bound to the first key that is presented with a valid
+    /// invitation.
+    #[cfg_attr(feature = "openapi", schema(min_length = 64, max_length = 64, pattern = r"^[0-9A-Fa-f]+$"))]
+    pub key: Option<String>,
+    /// Lets the box take over an existing gateway, with its twin and devices. The gateway's previous key is revoked
+    /// immediately.
+    pub replace: Option<bool>,
+}
+
+/// The request body for opening a tunnel.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TunnelPost {
+    /// The name of a target in the box's `--tunnels`.
+    pub target: String,
+}
+
+/// The request body for using a tunnel.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TunnelUse {
+    /// The tunnel's id.
+    pub tunnel: String,
+    /// `read` waits up to 10 s for bytes from the target, `write` sends `data`, `finish` sends EOF to the target, and
+    /// `close` closes the tunnel.
+    pub action: String,
+    /// The bytes that `write` sends: up to 20 KiB, in base64.
+    pub data: Option<String>,
+}

@@ -1,12 +1,15 @@
-//! The JSON bodies of Twinmesh's admin REST API, which the node writes and `twinctl` and `twin-client` read. The
-//! modules mirror the node's routes. Bodies that the node writes without copying, such as twins and events, are not
-//! here.
+//! The JSON bodies of Twinmesh's admin REST API, shared by the node, `twinctl` and `twin-client`. The modules mirror
+//! the node's routes. Twin documents, definitions and batch lines have parsers of their own, and are not here. Nor are
+//! bodies that the node writes without copying, such as twins and events.
+//!
+//! A request's type parameter `V` is the type of the user's own JSON in it, so that a client can send that verbatim.
+//! The node refuses a request's unknown members.
 //!
 //! The node enables the feature `openapi`, which derives each type's schema: doc comments and type names become part of
 //! the OpenAPI description. The feature also lifts `#[non_exhaustive]` from the types that `twin-client` re-exports, so
 //! that the node can build them.
 //!
-//! **Invariant:** a type reads the responses of the previous release and of later ones.
+//! **Invariant:** a response's type reads the responses of the previous release and of later ones.
 //!
 //! - Unknown members are ignored.
 //! - A new member has `#[serde(default)]`, or is an `Option` if readers must notice its absence.
@@ -24,7 +27,13 @@ pub mod content;
 pub mod fleet;
 pub mod monitoring;
 mod partial;
+mod patch;
+#[cfg(feature = "openapi")]
+mod section_schema;
 pub mod sites;
 pub mod twins;
 
 pub use partial::MissingCell;
+pub use patch::Patch;
+#[cfg(feature = "openapi")]
+pub use section_schema::{SectionInput, ValueInput};

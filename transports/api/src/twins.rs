@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// Author of a change, such as a person, a token, a policy, a rule, a behaviour, or a client of AWS's device shadows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,4 +88,79 @@ pub struct DeviceReplaced {
 pub struct DeviceMoved {
     /// False if the device was already in the target site. In that case nothing was written, not even `desired`.
     pub moved: bool,
+}
+
+/// A query request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct QueryInput {
+    /// The query, `SELECT … FROM devices …`; docs/queries.md describes the language.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(
+            min_length = 1,
+            max_length = 8192,
+            example = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site"
+        )
+    )]
+    pub query: String,
+    /// Maximum number of rows per page; 1000 by default. Grouped and ordered results are not paginated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1000))]
+    pub limit: Option<u64>,
+    /// `next` from the previous page.
+    #[cfg_attr(feature = "openapi", schema(max_length = 512))]
+    pub cursor: Option<String>,
+}
+
+/// A method call.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(bound = ""))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MethodCall<V = Value> {
+    /// Passed verbatim to the device's handler. If absent, the payload is null, or an empty message over MQTT.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub payload: Option<V>,
+    /// How long to wait for the device's response, in seconds; 30 by default.
+    #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 300))]
+    pub timeout_seconds: Option<f64>,
+}
+
+/// The request body for replacing a device.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct DeviceReplacement {
+    /// The new device's id. Its twin must either not exist yet, or be in the old device's site.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")
+    )]
+    pub by: String,
+    /// Treats both devices as the same model even if one twin has no `tags.model`, so that `tags.model` and the
+    /// properties that reference content are copied.
+    pub same_model: Option<bool>,
+    /// Proceeds even if an unfinished bulk change has yet to reach the old device, or the new device already has
+    /// desired properties.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub force: Option<bool>,
+}
+
+/// The request body for moving a device. It needs either `desired` or `keepDesired`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(bound = ""))]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct DeviceMove<V = Value> {
+    /// The new site.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub site: String,
+    /// The desired properties in the new site.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<crate::SectionInput>))]
+    pub desired: Option<V>,
+    /// Keeps the desired properties that the device had in the old site.
+    pub keep_desired: Option<bool>,
 }

@@ -9,7 +9,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default response timeout. If a request waits for its device, that waiting time is added.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra time added to the response timeout of slow requests, such as a query that scans millions of twins.
-pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(120);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Default idle timeout of a stream. Nodes send keep-alive comments far more often, so an idle stream means a dead
 /// link.
 pub const STREAM_SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
 use ureq::http::Method;
 
 use crate::api_path::ApiPath;
@@ -62,6 +63,14 @@ impl Request {
     /// Sets a JSON body: a `serde_json::Value`, or already serialized JSON.
     pub fn json(self, body: impl Display) -> Self {
         self.body("application/json", body.to_string())
+    }
+
+    /// Sets a JSON body from its type, such as a request of `twin-api`.
+    ///
+    /// # Panics
+    /// If `body` has no JSON form, such as a map whose keys are not strings.
+    pub fn json_of(self, body: &impl Serialize) -> Self {
+        self.body("application/json", serde_json::to_vec(body).expect("the body has a JSON form"))
     }
 
     /// Sets a body of this media type.

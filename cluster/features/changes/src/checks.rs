@@ -13,7 +13,7 @@ use twin_core::value::Value;
 
 use crate::confirmation::ConfirmationRules;
 use crate::feature::Changes;
-use crate::find::question;
+use crate::find::query;
 use crate::limits::CHANGE_PREFETCH_CONTENTS_MAX;
 use crate::model::{ChangePlan, ChangeTargets};
 
@@ -27,7 +27,7 @@ pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
     check(plan.tags.as_ref(), plan.desired.as_ref())?;
     plan.call_payload().check_within("method call", CALL_BYTES_MAX)?;
     if let ChangeTargets::Where(condition) = &plan.targets {
-        question(condition)?;
+        query(condition)?;
     }
     ConfirmationRules::parse(&plan.options)?;
     Ok(())

@@ -132,7 +132,7 @@ impl Changes {
             row.plan.job.is_some()
                 && row.has_shares()
                 && is_ahead
-                && may_hold(&ask.question, &ChangeView::new(job.clone(), row.clone()))
+                && may_hold(&ask.query, &ChangeView::new(job.clone(), row.clone()))
         });
         if jobs.is_empty() { Ok(DeviceJobsPage::default()) } else { self.page_of_jobs(ask, jobs, cursor).await }
     }
@@ -143,7 +143,7 @@ impl Changes {
         jobs: Vec<(ChangeId, ChangeRow)>,
         cursor: Option<DeviceJobsCursor>,
     ) -> Result<DeviceJobsPage, Refusal> {
-        let only: Option<Vec<TwinId>> = match ask.question.reach() {
+        let only: Option<Vec<TwinId>> = match ask.query.reach() {
             ScanScope::Twins(ids) => Some(ids.iter().filter_map(|id| TwinId::new(id).ok()).collect()),
             _ => None,
         };
@@ -155,7 +155,7 @@ impl Changes {
         let mut page = DeviceJobsPage::default();
         let mut tasks = 0;
         let mut given = cursor.as_ref().map_or(0, |cursor| cursor.given);
-        let top = ask.question.top().unwrap_or(usize::MAX);
+        let top = ask.query.top().unwrap_or(usize::MAX);
         let end = given.saturating_add(ask.limit).min(top);
 
         for (job, row) in jobs {
@@ -185,7 +185,7 @@ impl Changes {
                     for (twin, outcome) in outcomes {
                         let device = Some((&twin, &outcome));
                         let is_azure_form = ask.is_azure_form;
-                        if ask.question.holds(&DeviceJobRecord { job: &view, device, is_azure_form })? {
+                        if ask.query.holds(&DeviceJobRecord { job: &view, device, is_azure_form })? {
                             devices.push((twin, outcome));
                             given += 1;
                         }
@@ -221,14 +221,14 @@ impl Changes {
 }
 
 /// Whether the condition can hold for any device of a job.
-fn may_hold(question: &ParsedQuery, job: &ChangeView) -> bool {
+fn may_hold(query: &ParsedQuery, job: &ChangeView) -> bool {
     let is_of_device = |field: &TwinField| {
         matches!(field, TwinField::DeviceId | TwinField::Job(JobField::Status | JobField::MethodStatus))
     };
-    match question.truth(&DeviceJobRecord { job, device: None, is_azure_form: false }) {
+    match query.truth(&DeviceJobRecord { job, device: None, is_azure_form: false }) {
         Ok(Some(true)) => true,
         // This evaluation had no device, so even `IS_DEFINED` of a device field was false. A condition that reads a
         // device field may therefore still hold for an actual device.
-        _ => question.fields().iter().any(is_of_device),
+        _ => query.fields().iter().any(is_of_device),
     }
 }

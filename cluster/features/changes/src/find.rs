@@ -21,7 +21,7 @@ use crate::stored::{about, commit_in_parts, twin_row};
 use crate::tasks::ChangeTaskDone;
 
 /// Builds the query for the ids and sites of the twins that match a condition.
-pub(crate) fn question(condition: &str) -> Result<ParsedQuery, Refusal> {
+pub(crate) fn query(condition: &str) -> Result<ParsedQuery, Refusal> {
     let wrong = |error: twin_query::QueryParseError| Refusal::Invalid { message: error.to_string() };
     ParsedQuery::parse_condition(condition).map_err(wrong)?;
     ParsedQuery::parse(&format!("SELECT deviceId, site FROM devices WHERE {condition}")).map_err(wrong)
@@ -37,8 +37,8 @@ impl Changes {
         condition: &str,
         after: Option<String>,
     ) -> Result<(Vec<(SiteId, TwinId)>, Option<String>), Refusal> {
-        let question = Arc::new(question(condition)?);
-        let ask = QueryRequest { question, site: None, after, is_azure_form: false, limit: CHANGE_GATHERED_TWINS };
+        let query = Arc::new(query(condition)?);
+        let ask = QueryRequest { query, site: None, after, is_azure_form: false, limit: CHANGE_GATHERED_TWINS };
         let answer = QueryEngine::new(self.cell.clone()).query(ask).await.map_err(|error| match error {
             QueryError::Refusal(refusal) => refusal,
             QueryError::Answer(error) => Refusal::Invalid { message: error.to_string() },

@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_query::ScanScope;
 
 use crate::feature::Changes;
-use crate::find::question;
+use crate::find::query;
 use crate::model::ChangeTargets;
 
 impl Changes {
@@ -18,7 +18,7 @@ impl Changes {
     pub(crate) fn target_cells(&self, targets: &ChangeTargets) -> Result<Vec<CellId>, Refusal> {
         let cells: Result<BTreeSet<CellId>, Refusal> = match targets {
             _ if !self.cell.has_further_cells() => return Ok(vec![FIRST_CELL]),
-            ChangeTargets::Where(condition) => match question(condition)?.reach() {
+            ChangeTargets::Where(condition) => match query(condition)?.reach() {
                 ScanScope::Site(site) => SiteId::new(&site).iter().map(|site| self.cell_with_rows_of(site)).collect(),
                 ScanScope::Twins(ids) => {
                     ids.iter().filter_map(|id| TwinId::new(id).ok()).map(|id| self.cell.cell_of_twin(&id)).collect()

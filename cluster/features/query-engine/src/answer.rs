@@ -22,7 +22,7 @@ use crate::scan::{NeededRows, TwinScan, is_wide};
 #[derive(Clone, Debug)]
 pub struct QueryRequest {
     /// The parsed query.
-    pub question: Arc<ParsedQuery>,
+    pub query: Arc<ParsedQuery>,
     /// Restricts the query to the twins of this site. `None` selects all sites.
     pub site: Option<SiteId>,
     /// Cursor from the previous page.
@@ -38,7 +38,7 @@ impl QueryRequest {
     /// Returns the cursor for a page that is cut short after `rows` rows, the last of which belongs to `twin`. Returns
     /// `None` if the result is not paginated.
     pub fn cursor_after(&self, rows: usize, twin: &TwinId) -> Option<String> {
-        if self.question.wants() == ResultShape::Groups || self.question.is_ordered() {
+        if self.query.wants() == ResultShape::Groups || self.query.is_ordered() {
             return None;
         }
         let before = self.after.as_deref().and_then(|cursor| QueryCursor::read(cursor).ok());
@@ -145,20 +145,20 @@ fn gather_within<'q, 'scope>(
     beside: TwinRecordContext<'_>,
     cancel: &CancellationToken,
 ) -> Result<(QueryAccumulator<'q>, Option<Vec<u8>>), QueryError> {
-    let QueryRequest { question, site, after, limit, .. } = ask;
+    let QueryRequest { query, site, after, limit, .. } = ask;
     let cursor = after.as_deref().map(QueryCursor::read).transpose()?;
-    let comes_whole = question.wants() == ResultShape::Groups || question.is_ordered();
+    let comes_whole = query.wants() == ResultShape::Groups || query.is_ordered();
     if comes_whole && cursor.is_some() {
         let message = "a query with aggregates or ORDER BY returns a single page: omit the cursor".to_owned();
         return Err(Refusal::Invalid { message }.into());
     }
 
-    let needs = NeededRows::of(question);
-    let mut gathered = QueryAccumulator::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
-    let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
-    let is_of_one_twin = matches!(question.reach(), ScanScope::Twins(ids) if ids.len() == 1);
-    let mut filters = if is_wide(&question.reach(), site.as_ref()) { question.column_filters() } else { Vec::new() };
-    if let Some(group) = beside.group.filter(|_| is_wide(&question.reach(), site.as_ref()))
+    let needs = NeededRows::of(query);
+    let mut gathered = QueryAccumulator::new(query, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
+    let mut scan = TwinScan::new(reader, query, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
+    let is_of_one_twin = matches!(query.reach(), ScanScope::Twins(ids) if ids.len() == 1);
+    let mut filters = if is_wide(&query.reach(), site.as_ref()) { query.column_filters() } else { Vec::new() };
+    if let Some(group) = beside.group.filter(|_| is_wide(&query.reach(), site.as_ref()))
         && let Some(ids) = twins_of_group(reader, group)?
     {
         filters.clear();
@@ -217,7 +217,7 @@ fn gather_within<'q, 'scope>(
 
 /// The part of an answer that was gathered so far.
 pub(crate) struct QueryAccumulator<'q> {
-    question: &'q ParsedQuery,
+    query: &'q ParsedQuery,
     pub(crate) rows: AccumulatedRows<'q>,
     /// Number of rows in this page and in the previous pages.
     given: usize,
@@ -236,14 +236,14 @@ pub(crate) enum AccumulatedRows<'q> {
 }
 
 impl<'q> QueryAccumulator<'q> {
-    fn new(question: &'q ParsedQuery, given: usize, limit: usize) -> Self {
-        let rows = match question.wants() {
-            ResultShape::Groups => AccumulatedRows::Groups(GroupAggregator::new(question)),
-            _ if question.is_ordered() => AccumulatedRows::Ordered(TopRows::new(question)),
+    fn new(query: &'q ParsedQuery, given: usize, limit: usize) -> Self {
+        let rows = match query.wants() {
+            ResultShape::Groups => AccumulatedRows::Groups(GroupAggregator::new(query)),
+            _ if query.is_ordered() => AccumulatedRows::Ordered(TopRows::new(query)),
             _ => AccumulatedRows::Plain(Vec::new()),
         };
-        let left = question.top().map_or(usize::MAX, |top| top.saturating_sub(given));
-        Self { question, rows, given, room: limit.min(left), bytes: 0, matches: 0 }
+        let left = query.top().map_or(usize::MAX, |top| top.saturating_sub(given));
+        Self { query, rows, given, room: limit.min(left), bytes: 0, matches: 0 }
     }
 
     /// Returns the id of the last twin with a row in this page.
@@ -264,7 +264,7 @@ impl<'q> QueryAccumulator<'q> {
 
     /// Returns true if the answer has reached the row limit set by `TOP`.
     fn is_all(&self) -> bool {
-        matches!(self.rows, AccumulatedRows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
+        matches!(self.rows, AccumulatedRows::Plain(_)) && self.query.top().is_some_and(|top| self.given >= top)
     }
 
     /// Adds a twin if the query selects it. Returns `false` if the page has no room for it.
@@ -274,7 +274,7 @@ impl<'q> QueryAccumulator<'q> {
         stored: StoredTwin<'_>,
         site: Option<&SiteId>,
     ) -> Result<bool, QueryError> {
-        if record.is_outside(site)? || !self.question.holds(record)? {
+        if record.is_outside(site)? || !self.query.holds(record)? {
             return Ok(true);
         }
         self.matches += 1;
@@ -297,12 +297,12 @@ impl<'q> QueryAccumulator<'q> {
         record: &TwinRecord<'_>,
         whole: impl FnOnce() -> Result<QueryRow, Refusal>,
     ) -> Result<(), QueryError> {
-        let question = self.question;
+        let query = self.query;
         let row = || {
-            let row = if question.wants() == ResultShape::Twins {
+            let row = if query.wants() == ResultShape::Twins {
                 whole()?
             } else {
-                QueryRow::Fields(question.fields_of(record)??)
+                QueryRow::Fields(query.fields_of(record)??)
             };
             let bytes = row.size_bytes();
             Ok::<_, QueryError>(((record.twin()?, row), bytes))
@@ -310,7 +310,7 @@ impl<'q> QueryAccumulator<'q> {
 
         match &mut self.rows {
             AccumulatedRows::Groups(groups) => groups.add(record)??,
-            AccumulatedRows::Ordered(ranking) => ranking.add(question, record, row)??,
+            AccumulatedRows::Ordered(ranking) => ranking.add(query, record, row)??,
             AccumulatedRows::Plain(rows) => {
                 let (row, bytes) = row()?;
                 rows.push(row);

@@ -75,7 +75,7 @@ impl QueryEngine {
         }
 
         let is_active = !is_stale || self.cell.is_leader();
-        let is_wide = is_wide(&request.question.reach(), request.site.as_ref());
+        let is_wide = is_wide(&request.query.reach(), request.site.as_ref());
         let permit = if is_wide { Some(self.cell.scan_permit().await?) } else { None };
 
         let cell = self.cell.clone();

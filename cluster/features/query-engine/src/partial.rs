@@ -56,7 +56,7 @@ impl PartialAnswer {
             }
             let json = render(&row)?;
             bytes += json.len();
-            if bytes > ANSWER_BYTES_MAX && ask.question.is_ordered() {
+            if bytes > ANSWER_BYTES_MAX && ask.query.is_ordered() {
                 return Err(QueryError::Answer(QueryResultError::Bytes).into());
             }
             sent.rows.push((twin, ranked, json));
@@ -110,7 +110,7 @@ pub struct MergedAnswer<'q> {
 impl<'q> MergedAnswer<'q> {
     /// Creates an empty answer.
     pub fn new(ask: &'q QueryRequest) -> Self {
-        let groups = (ask.question.wants() == ResultShape::Groups).then(|| GroupAggregator::new(&ask.question));
+        let groups = (ask.query.wants() == ResultShape::Groups).then(|| GroupAggregator::new(&ask.query));
         Self { ask, groups, rows: BTreeMap::new(), looked_up_to: None }
     }
 
@@ -140,8 +140,8 @@ impl<'q> MergedAnswer<'q> {
 
     /// Drops the rows that cannot be in the answer, so that memory does not grow with the number of cells.
     fn drop_surplus(&mut self) -> Result<(), QueryError> {
-        if self.ask.question.is_ordered() {
-            let mut ranking = TopRows::new(&self.ask.question);
+        if self.ask.query.is_ordered() {
+            let mut ranking = TopRows::new(&self.ask.query);
             for (twin, (ranked, row)) in std::mem::take(&mut self.rows) {
                 let bytes = row.len();
                 ranking.add_ranked(ranked, (twin, row), bytes)?;
@@ -169,13 +169,13 @@ impl<'q> MergedAnswer<'q> {
     /// # Errors
     /// As [`Self::add`].
     pub fn finish(self) -> Result<(Vec<MergedRow>, Option<String>), QueryError> {
-        let question = &self.ask.question;
+        let query = &self.ask.query;
         if let Some(groups) = self.groups {
             return Ok((groups.finish()?.into_iter().map(MergedRow::Fields).collect(), None));
         }
 
-        if question.is_ordered() {
-            let mut ranking = TopRows::new(question);
+        if query.is_ordered() {
+            let mut ranking = TopRows::new(query);
             for (ranked, row) in self.rows.into_values() {
                 let bytes = row.len();
                 ranking.add_ranked(ranked, row, bytes)?;
@@ -185,7 +185,7 @@ impl<'q> MergedAnswer<'q> {
 
         let cursor = self.ask.after.as_deref().map(QueryCursor::read).transpose()?;
         let mut given = cursor.map_or(0, |cursor| cursor.given);
-        let top = question.top().unwrap_or(usize::MAX);
+        let top = query.top().unwrap_or(usize::MAX);
         let room = self.ask.limit.min(top.saturating_sub(given));
 
         let mut rows = Vec::new();

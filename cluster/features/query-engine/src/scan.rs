@@ -35,17 +35,13 @@ pub(crate) struct NeededRows {
 }
 
 impl NeededRows {
-    pub(crate) fn of(question: &ParsedQuery) -> Self {
-        if question.wants() == ResultShape::Twins {
-            Self { hot: true, desired: true }
-        } else {
-            Self::of_condition(question)
-        }
+    pub(crate) fn of(query: &ParsedQuery) -> Self {
+        if query.wants() == ResultShape::Twins { Self { hot: true, desired: true } } else { Self::of_condition(query) }
     }
 
     /// The rows needed to evaluate only the query's condition.
-    pub(crate) fn of_condition(question: &ParsedQuery) -> Self {
-        Self::of_fields(question.fields())
+    pub(crate) fn of_condition(query: &ParsedQuery) -> Self {
+        Self::of_fields(query.fields())
     }
 
     /// The rows that hold these fields.
@@ -123,15 +119,15 @@ impl<'a> TwinScan<'a> {
     /// Creates a scan of the twins after `after` in the query's scope, within `site` if one is given.
     pub(crate) fn new(
         reader: &'a GroupReader,
-        question: &ParsedQuery,
+        query: &ParsedQuery,
         site: Option<&SiteId>,
         after: Option<&str>,
     ) -> Self {
-        let way = ScanStrategy::of(question.reach(), site);
+        let way = ScanStrategy::of(query.reach(), site);
         let is_over = way.is_none();
         let way = way.unwrap_or_else(|| ScanStrategy::Twins(BTreeSet::new()));
         let after = after.map(|after| Bytes::copy_from_slice(after.as_bytes()));
-        Self { reader, families: NeededRows::of(question).families(), way, after, is_over }
+        Self { reader, families: NeededRows::of(query).families(), way, after, is_over }
     }
 
     /// Restricts the rest of the scan to the twins in `ids`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::temp_node::TempNode;
 
@@ -98,6 +98,65 @@ async fn each_openapi_path_allows_exactly_its_described_methods() {
     }
     assert_eq!(description["components"]["securitySchemes"]["token"]["scheme"], "bearer");
     references_resolve(&description, &description);
+    world.node.shutdown().await;
+}
+
+/// Returns the names that an error lists after `introduction`.
+fn listed<'a>(problem: &'a Value, introduction: &str) -> BTreeSet<&'a str> {
+    let (_, names) = problem["detail"].as_str().unwrap().split_once(introduction).unwrap_or_default();
+    names.split(", ").filter(|name| !name.is_empty()).collect()
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_json_body_accepts_exactly_its_described_members() {
+    let world = TempNode::start().await;
+    let client = world.client();
+    client.put("sites/x", json!({})).expect(201);
+    client.put("twins/x", json!({})).expect(201);
+    let description = client.get("/openapi.json").expect(200).json();
+
+    let mut checked = 0;
+    for (path, item) in description["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let reference = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str();
+            let Some(schema) = reference.and_then(|reference| description.pointer(&reference[1..])) else { continue };
+            let Some(described) = schema["properties"].as_object() else { continue };
+
+            // A sink's format is read before its other members.
+            let mut body = json!({"zzz": 1});
+            if described.contains_key("format") {
+                body = json!({"zzz": 1, "format": "webhook"});
+            }
+            let real = path.replace("{id}", "x").replace("{name}", "x");
+            let headers = [("content-type", "application/json")];
+            let problem =
+                client.send(&method.to_uppercase(), &real, &headers, Some(body.to_string().as_bytes())).json();
+            assert_eq!(problem["pointer"], "/zzz", "{method} {path}: {problem}");
+
+            let mut accepted = &listed(&problem, "allowed members: ") | &listed(&problem, "valid members are ");
+            // A behaviour may be sent back as it was read.
+            accepted.retain(|name| !["language", "sha256", "previous"].contains(name));
+            assert_eq!(accepted, described.keys().map(String::as_str).collect(), "{method} {path}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 50, "only {checked} bodies were checked");
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn only_routes_that_other_programs_call_ignore_unknown_query_parameters() {
+    let world = TempNode::start().await;
+    let client = world.client();
+    let refusal = client.send("DELETE", "templates/x?zzz=1", &[], None).json();
+    assert_eq!(listed(&refusal, "allowed parameters: "), ["discard"].into());
+    for path in ["rules?discard=coverage", "/healthz?zzz=1", "/sign-in/start?zzz=1"] {
+        assert_eq!(client.get(path).problem(400), "unknown-parameter", "{path}");
+    }
+    for path in ["/?utm_source=mail", "/docs/?url=x"] {
+        client.get(path).expect(200);
+    }
+    assert_eq!(client.post("templates/x/messages?event=up", json!({})).problem(404), "definition-not-found");
     world.node.shutdown().await;
 }
 

@@ -20,7 +20,7 @@ use crate::response_memory::answer_slot;
 use crate::route::API;
 use crate::routes::twins::queries::{check_cursor, unanswered};
 use crate::routing::forward::{
-    CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once,
+    CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUERY_PART, ask_cell, ask_cell_once,
     cell_query_interrupted, unavailable,
 };
 
@@ -41,19 +41,19 @@ pub(crate) struct CellQueryRequest<'a> {
 
 impl<'a> CellQueryRequest<'a> {
     /// Creates the request for a query.
-    pub(crate) fn question(text: &'a str, is_stale: bool) -> Self {
-        Self { path: format!("{API}/query"), text, form: QUESTION, is_stale, has_azures_headers: false }
+    pub(crate) fn query(text: &'a str, is_stale: bool) -> Self {
+        Self { path: format!("{API}/query"), text, form: QUERY_PART, is_stale, has_azures_headers: false }
     }
 
     /// Creates the request for the twins that meet a condition.
     pub(crate) fn condition(text: &'a str, is_stale: bool) -> Self {
-        Self { form: CONDITION, ..Self::question(text, is_stale) }
+        Self { form: CONDITION, ..Self::query(text, is_stale) }
     }
 
     /// Creates the request for a query that arrived through Azure's API. It must be forwarded on Azure's route, because
     /// the admin API does not accept SAS tokens.
     pub(crate) fn azure(text: &'a str) -> Self {
-        Self { path: "/devices/query".to_owned(), has_azures_headers: true, ..Self::question(text, false) }
+        Self { path: "/devices/query".to_owned(), has_azures_headers: true, ..Self::query(text, false) }
     }
 
     fn request(&self, ask: &QueryRequest) -> CellRequest {
@@ -133,7 +133,7 @@ pub(crate) async fn ask_all_cells(
     let ask_once = async || {
         let mut cells = rest.cluster.own_cells()?;
         // A query of the modules collection is sent to no cell: modules are not supported, so the result is empty.
-        cells.retain(|_| ask.question.collection() == QueriedCollection::Devices);
+        cells.retain(|_| ask.query.collection() == QueriedCollection::Devices);
         let part = async |cell| Ok((cell, ask_cell(rest, request, cell, &asked).await?));
         let parts = cells.into_iter().map(|cell| omissions.part(rest, (cell, asked.is_stale), part(cell)));
         merge_parts(rest, ask, parts.collect::<FuturesUnordered<_>>()).await
@@ -151,7 +151,7 @@ async fn ask_cell_of_site(
     ask: &QueryRequest,
     omissions: &Omissions,
 ) -> Result<Option<(CellId, CellAnswer)>, HttpProblem> {
-    let (QueriedCollection::Devices, ScanScope::Site(site)) = (ask.question.collection(), ask.question.reach()) else {
+    let (QueriedCollection::Devices, ScanScope::Site(site)) = (ask.query.collection(), ask.query.reach()) else {
         return Ok(None);
     };
     let Ok(site) = SiteId::new(&site) else { return Ok(None) };

@@ -13,7 +13,7 @@ use crate::routes::twins::queries::unanswered;
 
 /// Runs a query of `devices.jobs`, over all cells.
 pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Result<QueryPage, HttpProblem> {
-    if ask.question.is_ordered() {
+    if ask.query.is_ordered() {
         return Err(HttpProblem::bad_request(
             "bad-question",
             "ORDER BY is not supported for devices.jobs; results are always ordered by jobId",

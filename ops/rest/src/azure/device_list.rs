@@ -19,7 +19,7 @@ use crate::routing::forward::{CellRequest, unavailable};
 /// Lists up to `top` devices. Includes their keys if the caller's access policy may register devices.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // Azure IoT Hub treats an out-of-range `top` as the maximum.
-    let top = QueryParameters::read(&request, &["top"])?.number("top", 0..=u64::MAX)?;
+    let top = QueryParameters::of(&request)?.number("top", 0..=u64::MAX)?;
     let top = top.filter(|top| (1..=PAGE_LIMIT_MAX).contains(top)).unwrap_or(PAGE_LIMIT_MAX) as usize;
     let _slot = answer_slot(&rest, (!rest.is_for_all_cells).then(|| rest.cluster.id()), false).await?;
     let devices = if rest.is_for_all_cells {

@@ -26,7 +26,6 @@ use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::conditional::precondition;
 use crate::request::document::{is_declared_offline, json as answer_json, time};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::routes::twins::documents::document_of;
 use crate::routes::twins::history::author;
@@ -65,7 +64,6 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
 
 /// Returns a device. Includes its keys if the caller's access policy may register devices.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
     let shows_keys = audit_keys(&request, &rest, "GET /devices/{id}").await?;
     answer_identity(&rest, &document, shows_keys)
@@ -101,7 +99,6 @@ pub(super) async fn put(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let device = twin_id(&request)?;
     let precondition = precondition(&request)?;
 
@@ -174,7 +171,6 @@ pub(super) async fn update_credentials(
 
 /// Deletes a device with its twin.
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let device = twin_id(&request)?;
     let asked = precondition(&request)?;
     deregister(&rest, &request, &device, &asked).await?;

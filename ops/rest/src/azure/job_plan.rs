@@ -23,7 +23,7 @@ use crate::request::body::without_reserved;
 use crate::request::call_body::split_member;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::parse_method;
-use crate::routes::twins::methods::seconds;
+use crate::request::typed::member_seconds;
 use crate::routes::twins::queries::bad_query_problem;
 
 /// Type of the jobs that change twins.
@@ -133,10 +133,10 @@ fn read_method(
     let mut given = object(method, "/cloudToDeviceMethod")?;
     let name = parse_method(text(&mut given, "methodName")?.unwrap_or_default())?;
     let member = "responseTimeoutInSeconds";
-    let timeout = seconds(given.remove(member), member, METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
+    let timeout = member_seconds(member, given.remove(member), METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
     let timeout_ms = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT).as_millis() as u64;
     let member = "connectTimeoutInSeconds";
-    let connect_timeout = seconds(given.remove(member), member, Duration::ZERO..=METHOD_TIMEOUT_MAX)?;
+    let connect_timeout = member_seconds(member, given.remove(member), Duration::ZERO..=METHOD_TIMEOUT_MAX)?;
     job.connect_timeout_ms = connect_timeout.unwrap_or_default().as_millis() as u64;
     // The stored `payload` cannot represent every JSON value: for example, a stored null reads
     // back as no payload. So the job also stores the original text whenever it differs from the serialized `payload`.

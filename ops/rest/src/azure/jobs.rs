@@ -27,7 +27,6 @@ pub(super) async fn put(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let id = job_id(&request)?;
     let plan = job_plan::read(&id, &read_text(&request, payload, AcceptedContentType::Json).await?)?;
     let by = request.extensions().get::<Caller>().map(|caller| caller.name().to_owned());
@@ -43,7 +42,6 @@ pub(super) async fn put(
 
 /// Returns a job with its device statistics.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     let mut body = shown(&job);
     body["deviceJobStatistics"] = statistics(&job, &rest.cluster.changes()?.counts(&job.id).await?.total);
@@ -52,14 +50,13 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 /// Cancels a job. Updates and calls that it has already made are not undone.
 pub(super) async fn cancel(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     answer(StatusCode::OK, &shown(&rest.cluster.changes()?.cancel(&job.id).await?))
 }
 
 /// Lists jobs sorted by id, optionally filtered by type or status.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["jobType", "jobStatus", "pageSize", "continuationToken"])?;
+    let query = QueryParameters::of(&request)?;
     let page_size = query.number("pageSize", 1..=u64::MAX)?;
     let limit = page_size.map_or_else(|| page_limit(&request), |size| Ok(size.min(PAGE_LIMIT_MAX)))? as usize;
     let after = query.get("continuationToken").or(text_of(request.headers(), &CONTINUATION)?);
@@ -79,8 +76,7 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 /// Lists import and export jobs. The list is always empty; the route exists because `az iot hub job list` always
 /// requests it.
-pub(super) async fn list_transfers(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+pub(super) async fn list_transfers(_: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     answer(StatusCode::OK, &json!([]))
 }
 

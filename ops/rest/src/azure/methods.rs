@@ -17,9 +17,9 @@ use crate::limits::{
 use crate::request::body::{AcceptedContentType, read_text};
 use crate::request::call_body::split;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_method, twin_id};
-use crate::routes::twins::methods::{call_device, seconds};
+use crate::request::typed::member_seconds;
+use crate::routes::twins::methods::call_device;
 use crate::routes::twins::wait::follow;
 
 /// Calls a method of the device. If the device is not connected, waits for it up to `connectTimeoutInSeconds`, which
@@ -29,7 +29,6 @@ pub(super) async fn call(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
 
     // Unknown members are ignored, as in Azure IoT Hub.
@@ -45,7 +44,7 @@ pub(super) async fn call(
         }
     };
 
-    let mut time = |name, range| seconds(given.remove(name), name, range);
+    let mut time = |name, range| member_seconds(name, given.remove(name), range);
     let timeout = time("responseTimeoutInSeconds", METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
     let timeout = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT);
     let connects_within = time("connectTimeoutInSeconds", Duration::ZERO..=METHOD_TIMEOUT_MAX)?.unwrap_or_default();

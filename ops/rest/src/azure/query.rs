@@ -16,7 +16,6 @@ use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::response_memory::counted_response;
 use crate::routes::twins::queries::{bad_query_problem, part_of_answer, run_query, write_rows, write_twin};
 use crate::routing::forward::wanted_part;
@@ -31,15 +30,13 @@ pub(super) async fn query(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let given = members(read_json(&request, payload, AcceptedContentType::Json).await?.value, &["query"], "a query")?;
     let text = given.get("query").and_then(Value::as_str).unwrap_or_default();
-    let question = Arc::new(ParsedQuery::parse(text).map_err(|error| bad_query_problem(&error))?);
+    let query = Arc::new(ParsedQuery::parse(text).map_err(|error| bad_query_problem(&error))?);
 
     let limit = page_limit(&request)?;
     let after = text_of(request.headers(), &CONTINUATION)?.map(str::to_owned);
-    let ask =
-        QueryRequest { question: question.clone(), site: None, after, is_azure_form: true, limit: limit as usize };
+    let ask = QueryRequest { query: query.clone(), site: None, after, is_azure_form: true, limit: limit as usize };
 
     let render_row = |row: &QueryRow| match row {
         QueryRow::Twin { id, view, last_activity, model_id, status_reason } => {
@@ -53,7 +50,7 @@ pub(super) async fn query(
     }
 
     let mut body = Vec::new();
-    let next = if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
+    let next = if rest.is_for_all_cells && query.collection() != QueriedCollection::Jobs {
         let answer = ask_all_cells(&request, &rest, CellQueryRequest::azure(text), &ask).await?;
         answer.write_rows(&mut body)?;
         answer.next
@@ -62,7 +59,7 @@ pub(super) async fn query(
         write_rows(&ask, answer, render_row, &mut body)?
     };
 
-    let kind = match (question.collection(), question.wants()) {
+    let kind = match (query.collection(), query.wants()) {
         (QueriedCollection::Jobs, _) => "DeviceJob",
         (_, ResultShape::Twins) => "Twin",
         _ => "Raw",

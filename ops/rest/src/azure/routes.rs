@@ -11,9 +11,11 @@ routes! {
     }
     PATCH "/twins/{id}" => twins::patch {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
+        parameters: ["wait", "timeout", "again"],
     }
     PUT "/twins/{id}" => twins::put {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
+        parameters: ["wait", "timeout", "again"],
     }
     POST "/twins/{id}/methods" => methods::call {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
@@ -27,6 +29,7 @@ routes! {
     }
     GET "/jobs/v2/query" => jobs::list {
         scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        parameters: ["jobType", "jobStatus", "pageSize", "continuationToken"],
     }
     GET "/jobs/v2/{id}" => jobs::get {
         scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
@@ -49,6 +52,7 @@ routes! {
     }
     GET "/devices" => device_list::list {
         scope: Read, cell: List, site_tokens: Refused, idempotency: Ignored,
+        parameters: ["top"],
         variants: with_trailing_slash,
     }
     POST "/devices" => bulk::post {

@@ -13,14 +13,12 @@ use crate::RestState;
 use crate::request::body::{AcceptedContentType, JsonBody, read_json};
 use crate::request::document::answer_read;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::routes::twins::documents;
 use crate::routes::twins::documents::document_of;
 
 /// Returns a twin.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
     answer_read(&request, &document, &shown(&rest, &document)?)
 }

@@ -1,7 +1,8 @@
 //! Builds the OpenAPI description from the declarations of the routes.
 
 use actix_web::http::Method;
-use serde_json::Value;
+use serde_json::{Map, Value};
+use twin_api::{SectionInput, ValueInput};
 use utoipa::__dev::{SchemaReferences, Tags};
 use utoipa::OpenApi;
 use utoipa::openapi::content::ContentBuilder;
@@ -12,11 +13,11 @@ use utoipa::openapi::{Ref, RefOr, Required, Response, ResponseBuilder, SecurityR
 
 use super::generators::normalise;
 use super::idempotency::describe_key;
-use super::section_schema::{SectionInput, ValueInput};
-use crate::request::document;
 use crate::request::problem::{PROBLEM_JSON, ProblemBody};
 use crate::route::{API, Idempotency, Route, Schemas, Scope};
 use crate::routes::ROUTES;
+use crate::routes::bulk::batch::{BatchDone, BatchRefused};
+use crate::routes::bulk::exports::{ExportBroken, ExportEnd};
 use crate::routes::twins::events;
 
 #[derive(OpenApi)]
@@ -27,18 +28,21 @@ use crate::routes::twins::events;
                        `steer` (update twins and call devices; includes `read`) or `operate` (administration; includes both). A token of \
                        scope `report` only posts devices' messages. Errors are RFC 9457 problem details with a stable `code`."
     ),
-    components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
+    components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, BatchDone<'_>, BatchRefused<'_>, ExportEnd, ExportBroken<'_>, SectionInput, ValueInput)),
 )]
 struct OpenApiDescription;
+
+/// The schemas of the bodies that have no Rust type: definitions, twin documents and batch lines, which have parsers of
+/// their own, and responses that are written without copying.
+const DOCUMENTS: &str = include_str!("documents.json");
 
 /// Builds the OpenAPI description from all routes that declare an operation.
 pub(super) fn description() -> Value {
     let mut schemas = Schemas::new();
     let mut paths = Value::Null;
     for route in ROUTES.iter() {
-        let Some(describe) = route.describe else { continue };
+        let Some(mut operation) = route.operation(&mut schemas) else { continue };
         let path = route.template(if route.scope == Scope::Public { "" } else { API });
-        let mut operation = describe(&mut schemas);
         complete(&mut operation, route, &path);
         let operation = route.fill(&serde_json::to_string(&operation).expect("plain data always encodes"));
         paths[path][route.method.as_str().to_lowercase()] =
@@ -54,6 +58,9 @@ pub(super) fn description() -> Value {
     let text = serde_json::to_string(&openapi).expect("plain data always encodes");
     let mut description: Value = serde_json::from_str(&text).expect("the description was just encoded");
     description["paths"] = paths;
+    for (name, schema) in serde_json::from_str::<Map<_, _>>(DOCUMENTS).expect("a test reads the file") {
+        description["components"]["schemas"][name] = schema;
+    }
 
     // A request's `ChangeMethod` must not have unknown members. The Rust type cannot declare that, because clients also
     // parse responses with it.
@@ -81,9 +88,6 @@ fn complete(operation: &mut Operation, route: &Route, path: &str) {
     operation.parameters.get_or_insert_default().extend(shared.into_iter().map(RefOr::T));
     if let Idempotency::Keyed(effect) = route.idempotency {
         describe_key(operation, effect);
-    }
-    for extend in &route.extensions {
-        extend(operation);
     }
     add_problems(operation, path, &route.method);
     if let Some(scope) = route.scope.of_token() {

@@ -4,4 +4,3 @@ pub(crate) mod description;
 mod generators;
 pub(crate) mod idempotency;
 pub(crate) mod pages;
-pub(crate) mod section_schema;

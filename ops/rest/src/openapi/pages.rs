@@ -10,7 +10,6 @@ use utoipa_swagger_ui::Config;
 use super::description::description;
 use crate::request::body::JSON;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::percent_decode;
 use crate::route::routes;
 
@@ -25,10 +24,12 @@ routes! {
 
     GET "/docs" => docs_root {
         scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        traits: [IgnoresQuery],
     }
 
     GET "/docs/{file:.*}" => docs {
         scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        traits: [IgnoresQuery],
     }
 }
 
@@ -50,8 +51,7 @@ pub fn openapi_json() -> String {
     DOCUMENT.clone()
 }
 
-async fn get(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn get(_: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     Ok(HttpResponse::Ok().content_type(JSON).body(DOCUMENT.as_str()))
 }
 

@@ -11,6 +11,7 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use twin_core::view::{OpenView, ViewError};
 use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, Ref, Type};
 
 use super::availability::AvailabilityBody;
 use super::body::JSON;
@@ -49,9 +50,15 @@ pub(crate) struct TwinBody<'a> {
     #[schema(value_type = Object)]
     tags: &'a Value,
     properties: Properties<'a>,
-    /// The convergence state of each desired property, keyed by JSON pointer.
-    #[schema(value_type = std::collections::BTreeMap<String, ConvergenceBody>)]
+    #[schema(schema_with = convergence_schema)]
     convergence: &'a Value,
+}
+
+fn convergence_schema() -> ObjectBuilder {
+    ObjectBuilder::new()
+        .description(Some("The convergence state of each desired property, keyed by JSON pointer."))
+        .property_names(Some(ObjectBuilder::new().schema_type(Type::String)))
+        .additional_properties(Some(Ref::from_schema_name("Convergence")))
 }
 
 /// Whether the device is reachable through a connected gateway.
@@ -91,37 +98,6 @@ pub(crate) struct Properties<'a> {
     /// The state that the device has reported.
     #[schema(value_type = Object)]
     reported: &'a Value,
-}
-
-/// Whether one desired property has reached the device and been applied.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Convergence)]
-#[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
-pub(crate) struct ConvergenceBody {
-    /// The property's convergence state.
-    state: ConvergenceState,
-    /// The version of `desired` that set the property.
-    version: u64,
-    /// The device's reason for rejecting the property.
-    reason: Option<String>,
-}
-
-/// The convergence state of a desired property.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
-pub(crate) enum ConvergenceState {
-    /// Not yet delivered to the device's gateway.
-    Pending,
-    /// Delivered to the device's gateway.
-    Delivered,
-    /// The device reported the same value, or acknowledged the version of `desired` that set the property, or a later
-    /// version.
-    Applied,
-    /// The device rejected the value.
-    Rejected,
-    /// A newer value replaced this one.
-    Superseded,
 }
 
 /// Converts a value to `serde_json::Value`, which the body types of `twin-api` use. Both types sort their members, so

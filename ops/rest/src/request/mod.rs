@@ -13,3 +13,4 @@ pub(crate) mod problem;
 pub(crate) mod query;
 pub(crate) mod segments;
 pub(crate) mod stale;
+pub(crate) mod typed;

@@ -10,30 +10,16 @@ use super::segments::percent_decode;
 pub(crate) struct QueryParameters(Vec<(String, String)>);
 
 impl QueryParameters {
-    /// Parses the request's query parameters, and refuses any that is not in `known`.
-    pub(crate) fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, HttpProblem> {
-        Self::read_repeatable(request, known, "")
+    /// Parses the request's query parameters. Routing has checked their names with [`check_names`].
+    pub(crate) fn of(request: &HttpRequest) -> Result<Self, HttpProblem> {
+        Self::with_repeatable(request, "")
     }
 
-    /// Like [`Self::read`], but the parameter named `repeatable` may occur more than once.
-    pub(crate) fn read_repeatable(
-        request: &HttpRequest,
-        known: &[&str],
-        repeatable: &str,
-    ) -> Result<Self, HttpProblem> {
+    /// Like [`Self::of`], but the parameter named `repeatable` may occur more than once.
+    pub(crate) fn with_repeatable(request: &HttpRequest, repeatable: &str) -> Result<Self, HttpProblem> {
         let mut parameters: Vec<(String, String)> = Vec::new();
         for (_, parameter) in self::parameters(request.query_string()) {
             let (name, value) = parameter?;
-
-            if !known.contains(&name.as_str()) {
-                let allowed = if known.is_empty() {
-                    "this route takes no query parameters".to_owned()
-                } else {
-                    format!("allowed parameters: {}", known.join(", "))
-                };
-                let detail = format!("unknown query parameter {name:?}; {allowed}");
-                return Err(HttpProblem::bad_request("unknown-parameter", detail));
-            }
             if name != repeatable && parameters.iter().any(|(before, _)| *before == name) {
                 return Err(HttpProblem::bad_request(
                     "repeated-parameter",
@@ -73,6 +59,15 @@ impl QueryParameters {
         }
     }
 
+    /// Parses a parameter that names one of `choices`.
+    pub(crate) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, HttpProblem> {
+        let Some(text) = self.get(name) else { return Ok(None) };
+        choices.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value)).ok_or_else(|| {
+            let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(" or ");
+            HttpProblem::bad_request("bad-parameter", format!("query parameter {name:?} must be {words}, not {text:?}"))
+        })
+    }
+
     /// Parses a parameter that must be an integer within `range`.
     pub(crate) fn number(&self, name: &str, range: std::ops::RangeInclusive<u64>) -> Result<Option<u64>, HttpProblem> {
         let Some(text) = self.get(name) else { return Ok(None) };
@@ -88,6 +83,23 @@ impl QueryParameters {
             }
         }
     }
+}
+
+/// Refuses a query string that has a parameter which is not in `known`.
+pub(crate) fn check_names(query: &str, known: &[String]) -> Result<(), HttpProblem> {
+    for (_, parameter) in parameters(query) {
+        let (name, _) = parameter?;
+        if !known.contains(&name) {
+            let allowed = if known.is_empty() {
+                "this route takes no query parameters".to_owned()
+            } else {
+                format!("allowed parameters: {}", known.join(", "))
+            };
+            let detail = format!("unknown query parameter {name:?}; {allowed}");
+            return Err(HttpProblem::bad_request("unknown-parameter", detail));
+        }
+    }
+    Ok(())
 }
 
 /// Iterates over a query string's parameters, yielding each one's raw text and its decoded name and value.
@@ -114,7 +126,8 @@ mod tests {
     use actix_web::test::TestRequest;
 
     fn read(query: &str, known: &[&str]) -> Result<QueryParameters, HttpProblem> {
-        QueryParameters::read(&TestRequest::with_uri(&format!("/x?{query}")).to_http_request(), known)
+        check_names(query, &known.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+        QueryParameters::of(&TestRequest::with_uri(&format!("/x?{query}")).to_http_request())
     }
 
     #[test]

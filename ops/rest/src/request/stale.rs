@@ -48,14 +48,7 @@ impl<'a> StaleReadSource<'a> {
 
     /// Returns the source if the query asks for a stale read, even if the staleness is unknown.
     pub(crate) fn asked_of_any_age(query: &QueryParameters, rest: &'a RestState) -> Result<Option<Self>, HttpProblem> {
-        match query.get(CONSISTENCY) {
-            None => Ok(None),
-            Some("stale") => Ok(Some(Self { rest, age: rest.nodes.staleness() })),
-            Some(other) => {
-                let detail = format!("query parameter \"consistency\" must be `stale` or omitted, not {other:?}");
-                Err(HttpProblem::bad_request("bad-parameter", detail))
-            }
-        }
+        Ok(query.choice(CONSISTENCY, &[("stale", ())])?.map(|()| Self { rest, age: rest.nodes.staleness() }))
     }
 
     /// Runs a read command on the node's replica.

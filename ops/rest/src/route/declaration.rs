@@ -1,8 +1,10 @@
 //! [`Route`], and the macro that declares the routes of a file.
 
+use std::sync::OnceLock;
+
 use actix_web::http::Method;
 use utoipa::openapi::RefOr;
-use utoipa::openapi::path::Operation;
+use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa::openapi::schema::Schema;
 
 use super::handler::ErasedHandler;
@@ -31,6 +33,10 @@ pub(crate) struct Route {
     /// A query parameter that disables forwarding: a request with this parameter is served by any node that has a
     /// replica of the cell.
     pub(crate) local_with: Option<&'static str>,
+    /// The query parameters of a route that is not in the OpenAPI description.
+    pub(crate) parameters: &'static [&'static str],
+    /// The result of [`Self::query_parameters`].
+    pub(crate) known_parameters: OnceLock<Vec<String>>,
     pub(crate) traits: &'static [RouteTrait],
     /// Builds the route's OpenAPI operation; `None` if the route is not in the OpenAPI description.
     pub(crate) describe: Option<Describe>,
@@ -65,6 +71,27 @@ impl Route {
         format!("{prefix}{}", self.path).replace(":.*}", "}")
     }
 
+    /// Builds the route's OpenAPI operation, without the parts that follow from its path and scope.
+    pub(crate) fn operation(&self, schemas: &mut Schemas) -> Option<Operation> {
+        let mut operation = self.describe?(schemas);
+        for extend in &self.extensions {
+            extend(&mut operation);
+        }
+        Some(operation)
+    }
+
+    /// The names of the query parameters that the route accepts: exactly those that it declares.
+    pub(crate) fn query_parameters(&self) -> &[String] {
+        self.known_parameters.get_or_init(|| {
+            let described = self.operation(&mut Schemas::new()).and_then(|operation| operation.parameters);
+            let described = described.into_iter().flatten().filter_map(|parameter| match parameter {
+                RefOr::T(parameter) if parameter.parameter_in == ParameterIn::Query => Some(parameter.name),
+                _ => None,
+            });
+            described.chain(self.parameters.iter().map(ToString::to_string)).collect()
+        })
+    }
+
     pub(crate) fn has(&self, route_trait: RouteTrait) -> bool {
         self.traits.contains(&route_trait)
     }
@@ -76,10 +103,9 @@ impl Route {
 /// | field | value |
 /// |---|---|
 /// | `scope`, `cell`, `site_tokens`, `idempotency` | a [`Scope`], [`CellOf`], [`SiteTokens`] and [`Idempotency`] |
-/// | `local_with`, `traits` | see [`Route`] |
+/// | `local_with`, `parameters`, `traits` | see [`Route`] |
 /// | `extend` | one of [`Route::extensions`] |
 /// | `variants` | a function that turns a template into its routes, with [`Route::variant`] |
-/// | `schemas` | types that the operation refers to only by name |
 /// | `openapi(…)` | the arguments of `utoipa::path`, without method and path |
 macro_rules! routes {
     ($(
@@ -89,10 +115,10 @@ macro_rules! routes {
             site_tokens: $site_tokens:ident,
             idempotency: $idempotency:ident $(($text:expr))?,
             $(local_with: $parameter:expr,)?
+            $(parameters: [$($name:expr),+],)?
             $(traits: [$($route_trait:ident),+],)?
             $(extend: $extend:path,)?
             $(variants: $variants:path,)?
-            $(schemas: [$($schema:ty),+],)?
             $(openapi($($operation:tt)+))?
         }
     )+) => {
@@ -109,8 +135,10 @@ macro_rules! routes {
                     idempotency: $crate::route::Idempotency::$idempotency $(($text))?,
                     handler: |request, body, rest| $crate::route::Handler::call($handler, request, body, rest),
                     local_with: None $(.or(Some($parameter)))?,
+                    parameters: &[$($($name),+)?],
+                    known_parameters: std::sync::OnceLock::new(),
                     traits: &[$($($crate::route::RouteTrait::$route_trait),+)?],
-                    describe: $crate::route::routes!(@describe [$($($schema),+)?] $($($operation)+)?),
+                    describe: $crate::route::routes!(@describe $($($operation)+)?),
                     extensions: vec![$($extend)?],
                     words: Vec::new(),
                 };
@@ -119,16 +147,13 @@ macro_rules! routes {
             routes
         }
     };
-    (@describe []) => { None };
-    (@describe [$($schema:ty),*] $($operation:tt)+) => {{
+    (@describe) => { None };
+    (@describe $($operation:tt)+) => {{
         #[utoipa::path(get, path = "/", $($operation)+)]
         #[allow(dead_code, reason = "utoipa describes only functions")]
         fn operation() {}
 
-        let describe: $crate::route::Describe = |schemas| {
-            $(schemas.push((<$schema as utoipa::ToSchema>::name().into(), <$schema as utoipa::PartialSchema>::schema()));)*
-            $crate::openapi::description::operation_of::<__path_operation>(schemas)
-        };
+        let describe: $crate::route::Describe = $crate::openapi::description::operation_of::<__path_operation>;
         Some(describe)
     }};
 }

@@ -5,10 +5,11 @@ use actix_web::web::{Data, Payload};
 use actix_web::{FromRequest as _, HttpRequest, HttpResponse};
 use futures_util::future::LocalBoxFuture;
 
-use super::{Idempotency, Route};
+use super::{Idempotency, Route, RouteTrait};
 use crate::RestState;
 use crate::request::idempotency::refuse_key;
 use crate::request::problem::HttpProblem;
+use crate::request::query::check_names;
 
 type Response = Result<HttpResponse, HttpProblem>;
 type ResponseFuture = LocalBoxFuture<'static, Response>;
@@ -57,6 +58,9 @@ impl Route {
         let response = async {
             if let Idempotency::Refused(operation) = self.idempotency {
                 refuse_key(&request, operation)?;
+            }
+            if !request.query_string().is_empty() && !self.has(RouteTrait::IgnoresQuery) {
+                check_names(request.query_string(), self.query_parameters())?;
             }
             let rest = request.app_data::<Data<RestState>>().cloned();
             let rest = rest.ok_or_else(|| HttpProblem::internal("the REST server has no state"))?;

@@ -93,13 +93,16 @@ impl DeviceAuthentication {
 
 /// Whether a document's `status` disables the device; `None` if it has no status.
 pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, HttpProblem> {
-    match given.get("status") {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => match value.as_str().map(str::to_ascii_lowercase).as_deref() {
-            Some(ENABLED) => Ok(Some(false)),
-            Some(DISABLED) => Ok(Some(true)),
-            _ => Err(HttpProblem::rule("bad-status", "/status", "status must be \"enabled\" or \"disabled\"")),
-        },
+    let status = given.get("status").filter(|status| **status != Value::Null);
+    status.map(|status| is_disabled_status(status.as_str().unwrap_or_default())).transpose()
+}
+
+/// Parses the text of the member `status`.
+pub(crate) fn is_disabled_status(status: &str) -> Result<bool, HttpProblem> {
+    match status.to_ascii_lowercase().as_str() {
+        ENABLED => Ok(false),
+        DISABLED => Ok(true),
+        _ => Err(HttpProblem::rule("bad-status", "/status", "status must be \"enabled\" or \"disabled\"")),
     }
 }
 

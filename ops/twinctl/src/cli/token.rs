@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
+use twin_api::access::Scope;
 
 use super::time::seconds;
 use crate::limits::TOKEN_LIFE_S_MAX;
@@ -61,15 +62,14 @@ pub(crate) enum TokenScope {
     Report,
 }
 
-impl TokenScope {
-    /// The name of the scope in the REST API.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Steer => "steer",
-            Self::Operate => "operate",
-            Self::Edit => "edit",
-            Self::Report => "report",
+impl From<TokenScope> for Scope {
+    fn from(scope: TokenScope) -> Self {
+        match scope {
+            TokenScope::Read => Self::Read,
+            TokenScope::Steer => Self::Steer,
+            TokenScope::Operate => Self::Operate,
+            TokenScope::Edit => Self::Edit,
+            TokenScope::Report => Self::Report,
         }
     }
 }

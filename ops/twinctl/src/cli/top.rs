@@ -158,7 +158,7 @@ pub(crate) enum Command {
     Query {
         /// The query, in single or double quotes.
         #[arg(value_name = "QUERY")]
-        question: String,
+        query: String,
         /// Print CSV with a header row. Text that a spreadsheet would read as a formula is prefixed with an apostrophe,
         /// also after a semicolon or another separator within a cell.
         #[arg(long, conflicts_with = "json")]

@@ -1,7 +1,6 @@
 //! `twinctl aws`: clients that use AWS IoT's device shadow protocol.
 
-use serde_json::json;
-use twin_api::sites::AwsThing;
+use twin_api::sites::{AwsThing, AwsThingPost};
 use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
@@ -17,8 +16,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AwsCommand) -
         AwsCommand::Thing { id, certificate, site, all_things } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("aws-things")?;
             let certificate = certificate_file::read(&certificate)?;
-            let body = json!({ "id": id, "certificate": certificate, "allThings": all_things });
-            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
+            let body = AwsThingPost { id: id.clone(), certificate, all_things: Some(all_things) };
+            let answer = client.ask(Request::new(Method::POST, path).json_of(&body))?;
             if output.json {
                 return output::line(answer.body.trim_end());
             }

@@ -1,8 +1,8 @@
 //! `twinctl azure` and `twinctl device`: MQTT devices, and back offices that use the Azure IoT SDKs.
 
 use serde_json::json;
-use twin_api::access::NewToken;
-use twin_api::sites::{DeviceKeysRotated, MqttDevice};
+use twin_api::access::{NewToken, Scope, TokenPost};
+use twin_api::sites::{DeviceKeysRotated, DeviceKeysRotation, MqttDevice, MqttDevicePost};
 use twin_client::http::Uri;
 use twin_client::{ApiPath, Method, Request};
 
@@ -23,20 +23,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             }
 
             let path = ApiPath::new("sites").segment(&site)?.segment("mqtt-devices")?;
-            let mut body = json!({ "id": id });
-            if let Some(file) = x509 {
-                body["certificate"] = certificate_file::read(&file)?.into();
-            }
-            if derived_key {
-                body["derivedKey"] = true.into();
-            }
-            if let Some(status) = status {
-                body["status"] = status.into();
-            }
+            let certificate = x509.map(|file| certificate_file::read(&file)).transpose()?;
+            let body = MqttDevicePost { id: id.clone(), certificate, derived_key: derived_key.then_some(true), status };
 
             let host = host_of(client, host)?;
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
-            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json_of(&body))?;
             let MqttDevice { key, key_replaced, status, .. } = answer.read()?;
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
@@ -74,13 +66,20 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
         AzureCommand::Policy { name, scope, expires_in, site, host, out } => {
             // Resolve the host before creating the policy: a failure afterwards would lose the policy's key.
             let host = host_of(client, host)?;
-            let scope = scope.as_str();
+            let scope = Scope::from(scope);
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
 
-            let body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in, "azureSite": site });
-            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
+            let body = TokenPost {
+                name: name.clone(),
+                scope,
+                expires_in_seconds: expires_in,
+                azure_site: Some(site.clone()),
+                site: None,
+                sites: None,
+            };
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json_of(&body))?;
             // The response contains a secret, so it must not appear in an error message.
-            let Some(NewToken { token: key, .. }) = serde_json::from_str(&answer.body).ok() else {
+            let Some(NewToken { token: key, about }) = serde_json::from_str(&answer.body).ok() else {
                 return Err(answer
                     .not_understood(format!("the node's response has no key; revoke policy {name} and try again")));
             };
@@ -95,7 +94,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
                 })?;
                 let line =
                     json!({ "name": name, "scope": scope, "site": site, "host": host, "file": path.to_string() });
-                let text = format!("policy {name}: scope {scope}, connection string written to {path}");
+                let text = format!("policy {name}: scope {}, connection string written to {path}", about.scope);
                 return output::line(&if output.json { line.to_string() } else { text });
             }
 
@@ -106,9 +105,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
         }
         AzureCommand::Group(command) => super::group_credentials::run(client, output, command),
         AzureCommand::RotateKeys { overlap } => {
-            let body = json!({ "overlapSeconds": overlap });
-            let answer =
-                client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
+            let body = DeviceKeysRotation { overlap_seconds: Some(overlap) };
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json_of(&body))?;
             let DeviceKeysRotated { old_keys_end_at } = answer.read()?;
             let text = format!("device keys rotated; the old keys are valid until {old_keys_end_at}");
             output::line(if output.json { &answer.body } else { &text })

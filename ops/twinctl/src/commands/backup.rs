@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
+use twin_api::cluster::LastBackup;
 use twin_backup::{
     BackupFrame, BackupManifest, BackupReadError, BackupReader, CONFIRMS_HEADER, FILE_EXTENSION, MEDIA_TYPE,
 };
@@ -63,8 +64,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
 
 /// Confirms to the cluster that a backup is stored.
 fn confirm(client: &Client, manifest: &BackupManifest) {
-    let body = json!({ "lastBackupAt": manifest.created_at });
-    let request = Request::new(Method::PUT, ApiPath::new("backup")).json(body).repeatable();
+    let body = LastBackup { last_backup_at: Some(manifest.created_at.clone()) };
+    let request = Request::new(Method::PUT, ApiPath::new("backup")).json_of(&body).repeatable();
     if let Err(error) = client.retrying_for(HANDOVER_RETRY_TIME).ask(request) {
         eprintln!("twinctl: the backup is stored, but the cluster may not count it: {error}");
     }

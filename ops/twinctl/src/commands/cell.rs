@@ -1,7 +1,6 @@
 //! `twinctl cell`: lists, adds, recovers and deletes cells, the groups of nodes that store the twins of sites.
 
-use serde_json::json;
-use twin_api::cluster::{Cell, Cells};
+use twin_api::cluster::{Cell, CellRecovery, Cells, NewCell};
 use twin_client::{ApiPath, Method, Request};
 
 use super::{cluster, list_item, raw_items};
@@ -23,12 +22,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
         CellCommand::Add { name, near, within } => {
-            let mut body = json!({ "name": name, "near": near });
-            if let Some(within) = within {
-                body["within"] = within.into();
-            }
-
-            let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
+            let body = NewCell { name: name.clone(), near, within };
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json_of(&body))?;
             let added: Cell = answer.read()?;
             if output.json {
                 return output::line(&answer.body);
@@ -44,7 +39,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
 /// Starts the recovery of a cell, and waits until it finishes.
 fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Result<(), CommandError> {
     let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
-    client.ask(Request::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
+    client.ask(Request::new(Method::POST, path).json_of(&CellRecovery { from: from.to_owned() }))?;
     eprintln!("cell {name} is being recovered from {from}; recovery continues if you interrupt this command");
     loop {
         let answer = client.get(ApiPath::new("cells"))?;

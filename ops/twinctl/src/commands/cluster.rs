@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
-use twin_api::cluster::{Balance, Cell, Cells, Node, Nodes};
+use twin_api::cluster::{Balance, BalanceSwitch, Cell, Cells, Node, Nodes};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::cli::ClusterCommand;
@@ -20,7 +19,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ClusterComman
             let path = ApiPath::new("cells:balance");
             let response = match switch {
                 Some(switch) => {
-                    client.ask(Request::new(Method::PUT, path).json(json!({ "enabled": switch == "on" })))?
+                    client.ask(Request::new(Method::PUT, path).json_of(&BalanceSwitch { enabled: switch == "on" }))?
                 }
                 None => client.get(path)?,
             };
@@ -150,6 +149,8 @@ fn retry(attempts: u32, attempt: impl Fn() -> Result<(), CommandError>) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

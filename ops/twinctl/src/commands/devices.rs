@@ -1,7 +1,7 @@
 //! `twinctl site devices`: manages the list of device ids that may attach to a site whose enrolment is `list`.
 
-use serde_json::{Value, json};
-use twin_api::sites::{DevicesChanged, DevicesPage};
+use serde_json::json;
+use twin_api::sites::{DevicesChanged, DevicesPage, DevicesPost};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body::read_given_bytes;
@@ -29,7 +29,7 @@ pub(super) fn devices(
     let add = add.map_or(Ok(Vec::new()), ids)?;
     // An id that is in both files ends up on the list.
     remove.retain(|id| add.binary_search(id).is_err());
-    let DevicesChanged { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
+    let DevicesChanged { added, removed, total } = change(client, &path()?, &add, &remove)?;
     if output.json {
         output::line(&json!({ "added": added, "removed": removed, "total": total }).to_string())
     } else {
@@ -38,21 +38,21 @@ pub(super) fn devices(
 }
 
 /// Sends all additions and removals in one request, so that the node applies them atomically.
-fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DevicesChanged, CommandError> {
+fn change(client: &Client, path: &ApiPath, add: &[String], remove: &[String]) -> Result<DevicesChanged, CommandError> {
     let post = || Request::new(Method::POST, path.clone());
-    if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
-        let body: Value = lists.into_iter().filter(|(_, ids)| !ids.is_empty()).collect();
-        return client.ask(post().json(body.to_string()))?.read();
+    let listed = |ids: &[String]| (!ids.is_empty()).then(|| ids.to_vec());
+    let body = |add: &[String], remove: &[String]| DevicesPost { add: listed(add), remove: listed(remove) };
+    if add.len() + remove.len() <= DEVICES_SENT_MAX {
+        return client.ask(post().json_of(&body(add, remove)))?.read();
     }
 
-    let parts = lists
-        .into_iter()
-        .flat_map(|(member, ids)| ids.chunks(DEVICES_SENT_MAX).map(move |part| json!({ member: part }).to_string()));
+    let removals = remove.chunks(DEVICES_SENT_MAX).map(|part| body(&[], part));
+    let parts = removals.chain(add.chunks(DEVICES_SENT_MAX).map(|part| body(part, &[])));
     let send_lines = |lines| client.ask(post().body("application/x-ndjson", lines).wait_longer(DEVICES_PATIENCE));
     // Send an empty change first to detect a refusal: if the node refuses a long body before reading it, the client
     // sees only a broken connection.
     send_lines("{}\n".to_owned())?;
-    send_lines(parts.map(|part| part + "\n").collect())?.read()
+    send_lines(parts.map(|part| format!("{}\n", json!(part))).collect())?.read()
 }
 
 /// Reads a file's ids, sorted and deduplicated.

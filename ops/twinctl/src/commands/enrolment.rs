@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
-use twin_api::fleet::{BoxAccepted, BoxInvitation, WaitingBox, WaitingBoxes};
+use twin_api::fleet::{BoxAcceptance, BoxAccepted, BoxInvitation, BoxInvitationPost, WaitingBox, WaitingBoxes};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body::read_given_bytes;
@@ -24,8 +24,12 @@ pub(super) fn invite(
     out: &Path,
 ) -> Result<(), CommandError> {
     let file = CredentialsFile::create(out)?;
-    let body = json!({ "count": count, "expiresInSeconds": life_s, "revokeOthers": revokes_others });
-    let answer = client.ask(Request::new(Method::POST, ApiPath::new("gateways:invite")).json(body))?;
+    let body = BoxInvitationPost {
+        count: Some(count),
+        expires_in_seconds: Some(life_s as f64),
+        revoke_others: Some(revokes_others),
+    };
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("gateways:invite")).json_of(&body))?;
     let BoxInvitation { expires_at, .. } = answer.read()?;
     file.keep(&answer.body).map_err(|error| {
         CommandError::Usage(format!("can't write {}: {error}; create another invitation", out.display()))
@@ -71,8 +75,14 @@ pub(super) fn accept(client: &Client, output: ResultPrinter, args: AcceptArgs) -
     };
 
     for (done, ListedBox { serial, site, name, key }) in boxes.iter().enumerate() {
-        let body = json!({ "serial": serial, "site": site, "name": name, "key": key, "replace": replace });
-        let request = Request::new(Method::POST, ApiPath::new("gateways:accept")).json(body).repeatable();
+        let body = BoxAcceptance {
+            serial: serial.clone(),
+            site: site.clone(),
+            name: name.clone(),
+            key: key.clone(),
+            replace: Some(replace),
+        };
+        let request = Request::new(Method::POST, ApiPath::new("gateways:accept")).json_of(&body).repeatable();
         let answer = client.ask(request).inspect_err(|_| {
             if boxes.len() > 1 {
                 eprintln!(

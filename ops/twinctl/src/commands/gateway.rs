@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use twin_api::sites::Site;
+use twin_api::sites::{GatewayPatch, GatewayPost, GatewayRotation, Site};
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
@@ -28,15 +28,10 @@ struct GatewayCredentialFields {
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayCommand) -> Result<(), CommandError> {
     match command {
         GatewayCommand::Add { site, name, title, out, certificate } => {
-            let mut body = json!({ "name": name });
-            if let Some(title) = title {
-                body["title"] = title.into();
-            }
-            put_certificate(&mut body, &certificate)?;
-
+            let body = GatewayPost { name: name.clone(), title, certificate: read_certificate(&certificate)? };
             let file = CredentialsFile::create(&out)?;
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?;
-            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json_of(&body))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
         GatewayCommand::Invite { count, expires_in, revoke_others, out } => {
@@ -50,7 +45,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         }
         GatewayCommand::Put { site, name, title } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
-            let answer = client.ask(Request::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
+            let answer =
+                client.ask(Request::new(Method::PATCH, path).json_of(&GatewayPatch { title: Some(title.clone()) }))?;
             if output.json {
                 return output::line(&answer.body);
             }
@@ -58,11 +54,10 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
             output::line(&format!("gateway {}/{}: {title}", printable(&site), printable(&name)))
         }
         GatewayCommand::Rotate { site, name, out, overlap, certificate } => {
-            let mut body = json!({ "overlapSeconds": overlap });
-            put_certificate(&mut body, &certificate)?;
+            let body = GatewayRotation { overlap_seconds: Some(overlap), certificate: read_certificate(&certificate)? };
             let file = CredentialsFile::create(&out)?;
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?.segment("keys")?;
-            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json_of(&body))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
         GatewayCommand::EndOldKey { site, name } => {
@@ -114,11 +109,8 @@ fn list_all(output: ResultPrinter, sites: &[Site]) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Adds the certificate to a request body.
-fn put_certificate(body: &mut Value, given: &GatewayCertificate) -> Result<(), CommandError> {
-    let Some(path) = &given.certificate else { return Ok(()) };
-    body["certificate"] = certificate_file::read(path)?.into();
-    Ok(())
+fn read_certificate(given: &GatewayCertificate) -> Result<Option<String>, CommandError> {
+    given.certificate.as_deref().map(certificate_file::read).transpose()
 }
 
 /// Returns the credentials in `answer`. If a certificate was given, adds the paths of the certificate and key files on

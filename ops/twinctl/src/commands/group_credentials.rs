@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_json::json;
-use twin_api::sites::{GroupCredential, GroupCredentials};
+use twin_api::sites::{GroupCredential, GroupCredentialPut, GroupCredentials};
 use twin_client::{ApiPath, Method, Request};
 use twin_small_file::read_given_file;
 
@@ -24,10 +23,9 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GroupCommand)
         GroupCommand::Put { name, ids, site, key_file, group_ca } => {
             let key = key_file.as_deref().map(read_key).transpose()?;
             let ca = group_ca.as_deref().map(certificate_file::read).transpose()?;
-            let body = json!({ "ids": ids, "sites": site, "key": key, "ca": ca });
+            let body = GroupCredentialPut { ids, sites: Some(site), key, ca };
             let before = if output.json { None } else { coverage(client, &name, "covered").ok() };
-            let answer =
-                client.ask(Request::new(Method::PUT, ApiPath::new(PATH).segment(&name)?).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::PUT, ApiPath::new(PATH).segment(&name)?).json_of(&body))?;
 
             if output.json {
                 return output::line(answer.body.trim_end());

@@ -5,6 +5,7 @@
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+use twin_api::twins::QueryInput;
 use twin_automation::{DefinitionKind, DefinitionSet, Definitions, LimitTag};
 use twin_client::{ApiPath, Method, Request};
 use twin_core::id_pattern::IdPattern;
@@ -88,9 +89,16 @@ pub(super) fn of_change(client: &Client, condition: &str, tags: &str) -> Vec<Str
             template["id"].as_str().and_then(|id| IdPattern::parse(id).ok()).map(|pattern| pattern.wide_condition());
         let parts = [Some(condition), by_id.as_deref(), template["where"].as_str()];
         let parts: Vec<String> = parts.into_iter().flatten().map(|part| format!("({part})")).collect();
-        let query = json!({"query": format!("SELECT deviceId FROM devices WHERE {}", parts.join(" AND ")), "limit": 1});
-        let page: Value =
-            client.ask(Request::new(Method::POST, ApiPath::new("query")).json(query).only_reads()).ok()?.read().ok()?;
+        let query = QueryInput {
+            query: format!("SELECT deviceId FROM devices WHERE {}", parts.join(" AND ")),
+            limit: Some(1),
+            cursor: None,
+        };
+        let page: Value = client
+            .ask(Request::new(Method::POST, ApiPath::new("query")).json_of(&query).only_reads())
+            .ok()?
+            .read()
+            .ok()?;
         page["items"][0]["deviceId"].as_str().map(str::to_owned)
     };
     let has_range = |template: &&Value| {

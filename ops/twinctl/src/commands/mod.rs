@@ -135,7 +135,7 @@ fn dispatch(client: Client, output: ResultPrinter, cli: Cli) -> Result<(), Comma
         Command::Console => console::run(&client, output),
         Command::Audit(command) => audit::run(&client, output, &command),
         Command::ReloadCertificates => certificates::reload(&client, output),
-        Command::Query { question, csv, partial } => query::run(&client, output, &question, csv, partial),
+        Command::Query { query, csv, partial } => query::run(&client, output, &query, csv, partial),
         Command::Change(command) => change::run(&client, output, command),
         Command::Content(command) => content::run(&client, output, command),
         Command::Backup(command) => backup::run(&client, output, &command),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use twin_api::cluster::{Cells, JoinToken, Node, Nodes};
+use twin_api::cluster::{Cells, JoinToken, Node, NodeInvitation, Nodes};
 use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
 
@@ -129,8 +129,8 @@ fn invite(
     }
 
     let file = CredentialsFile::create(out)?;
-    let body = json!({ "replace": replace });
-    let answer = client.ask(Request::new(Method::POST, ApiPath::new("nodes:invite")).json(body.to_string()))?;
+    let body = NodeInvitation { replace };
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("nodes:invite")).json_of(&body))?;
     // The response contains a secret, so it must not appear in any message.
     let Some(made) = serde_json::from_str::<JoinToken>(&answer.body).ok().filter(|made| !made.token.is_empty()) else {
         return Err(answer.not_understood("the node's response has no join token".to_owned()));

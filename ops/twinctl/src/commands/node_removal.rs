@@ -1,7 +1,6 @@
 //! Removes nodes, for `twinctl node delete` and `twinctl cluster prepare`.
 
-use serde_json::json;
-use twin_api::cluster::NodeLeaving;
+use twin_api::cluster::{NodeLeave, NodeLeaving};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
@@ -16,7 +15,7 @@ pub(super) fn leave(client: &Client, name: &str, leave_two: bool) -> Result<(), 
     let mut failures = 0;
 
     loop {
-        match client.ask(Request::new(Method::POST, path()?).json(json!({ "leaveTwo": leave_two }))) {
+        match client.ask(Request::new(Method::POST, path()?).json_of(&NodeLeave { leave_two: Some(leave_two) })) {
             Ok(response) if response.status == 204 => return Ok(()),
             Ok(response) => {
                 let NodeLeaving { waits_for } = response.read()?;

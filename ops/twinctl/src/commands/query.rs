@@ -2,14 +2,15 @@
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use twin_api::twins::QueryInput;
 use twin_client::{ApiPath, Method, Request};
 use twin_table_file::csv_field;
 
 use super::partial::PartialList;
 use crate::client::Client;
 use crate::failure::CommandError;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
@@ -30,9 +31,12 @@ pub(super) fn each_item<T: serde::de::DeserializeOwned + Send>(
     mut visit: impl FnMut(T) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let fetch = |cursor: Option<String>| {
-        let request = Request::new(Method::POST, ApiPath::new("query"))
-            .json(json!({"query": query, "cursor": cursor, "limit": 1000}));
-        let response = client.ask(request.only_reads().wait_longer(QUESTION_TIMEOUT))?;
+        let request = Request::new(Method::POST, ApiPath::new("query")).json_of(&QueryInput {
+            query: query.to_owned(),
+            cursor,
+            limit: Some(1000),
+        });
+        let response = client.ask(request.only_reads().wait_longer(QUERY_TIMEOUT))?;
         let page: QueryResultPage = response.read()?;
         let parse = |item: &str| serde_json::from_str(item).map_err(|error| response.not_understood(error.to_string()));
         let items = page.items.iter().map(|item| parse(item.get())).collect::<Result<Vec<T>, _>>()?;
@@ -66,7 +70,7 @@ const TWIN_COLUMNS: [&str; 5] = ["deviceId", "site", "version", "connectionState
 pub(crate) fn run(
     client: &Client,
     output: ResultPrinter,
-    question: &str,
+    query: &str,
     csv: bool,
     partial: bool,
 ) -> Result<(), CommandError> {
@@ -74,11 +78,11 @@ pub(crate) fn run(
     let mut sink: Option<QueryRowWriter> = None;
     let mut cursor: Option<String> = None;
     loop {
-        let body = json!({ "query": question, "cursor": cursor }).to_string();
+        let body = QueryInput { query: query.to_owned(), cursor: cursor.clone(), limit: None };
         let ask = Request::new(Method::POST, partial.path(ApiPath::new("query")))
-            .json(body)
+            .json_of(&body)
             .only_reads()
-            .wait_longer(QUESTION_TIMEOUT);
+            .wait_longer(QUERY_TIMEOUT);
         let answer = client.ask(ask)?;
         partial.report(&answer);
         let page: QueryResultPage = answer.read()?;
@@ -153,6 +157,8 @@ fn csv_cell(value: Option<&Value>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -7,7 +7,7 @@ use twin_client::{ApiPath, Method, Request};
 use super::change::counted;
 use crate::client::Client;
 use crate::failure::CommandError;
-use crate::limits::{QUESTION_TIMEOUT, RELEASES_AT_ONCE};
+use crate::limits::RELEASES_AT_ONCE;
 use crate::output::{self, ResultPrinter};
 
 /// The query that lists the held devices.
@@ -47,21 +47,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, ids: Vec<String>, all:
 
 fn held_devices(client: &Client) -> Result<Vec<String>, CommandError> {
     let mut ids = Vec::new();
-    let mut cursor = Value::Null;
-    loop {
-        let request =
-            Request::new(Method::POST, ApiPath::new("query")).json(json!({"query": HELD_QUERY, "cursor": cursor}));
-        let mut page: Value = client.ask(request.only_reads().wait_longer(QUESTION_TIMEOUT))?.read()?;
-        ids.extend(
-            page["items"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|row| row["deviceId"].as_str().map(str::to_owned)),
-        );
-        cursor = page["next"].take();
-        if cursor.is_null() {
-            return Ok(ids);
-        }
-    }
+    super::query::each_item(client, HELD_QUERY, |row: Value| {
+        ids.extend(row["deviceId"].as_str().map(str::to_owned));
+        Ok(())
+    })?;
+    Ok(ids)
 }

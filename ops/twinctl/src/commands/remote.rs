@@ -5,9 +5,10 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use twin_api::fleet::{self, TunnelData};
+use twin_api::twins::MethodCall;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::{Client, SuccessResponse};
@@ -28,8 +29,8 @@ struct LogPage {
     lines: Vec<String>,
 }
 
-fn post(client: &Client, path: ApiPath, body: &Value) -> Result<SuccessResponse, CommandError> {
-    client.ask(Request::new(Method::POST, path).json(body).wait_longer(BOX_CALL_TIMEOUT))
+fn post(client: &Client, path: ApiPath, body: &impl Serialize) -> Result<SuccessResponse, CommandError> {
+    client.ask(Request::new(Method::POST, path).json_of(body).wait_longer(BOX_CALL_TIMEOUT))
 }
 
 /// Prints the last `wanted` lines of the agent's log. The lines are fetched in pages, newest page first.
@@ -46,7 +47,10 @@ pub(super) fn logs(
 
     while newest_first.len() < wanted {
         let path = ApiPath::new("twins").segment(&format!("{name}@{site}"))?.segment("methods")?.segment("logs")?;
-        let body = json!({ "payload": { "lines": wanted - newest_first.len(), "before": before } });
+        let body = MethodCall {
+            payload: Some(json!({ "lines": wanted - newest_first.len(), "before": before })),
+            timeout_seconds: None,
+        };
         let answer = post(client, path, &body).map_err(|error| match error {
             CommandError::Refused(mut problem) if problem.is("twin-not-found") => {
                 problem.detail = Some(format!(
@@ -86,7 +90,8 @@ pub(super) fn forward(
     let open_path = gateway.clone().segment("tunnels")?;
     let use_path = gateway.segment("tunnels")?.segment("io")?;
     let open = || -> Result<Tunnel<'_>, CommandError> {
-        let fleet::Tunnel { tunnel: id } = post(client, open_path.clone(), &json!({ "target": target }))?.read()?;
+        let fleet::Tunnel { tunnel: id } =
+            post(client, open_path.clone(), &fleet::TunnelPost { target: target.to_owned() })?.read()?;
         Ok(Tunnel { client, path: &use_path, id })
     };
 
@@ -122,7 +127,8 @@ struct Tunnel<'a> {
 
 impl Tunnel<'_> {
     fn act(&self, action: &str, data: &[u8]) -> Result<TunnelData, String> {
-        let body = json!({ "tunnel": self.id, "action": action, "data": BASE64.encode(data) });
+        let body =
+            fleet::TunnelUse { tunnel: self.id.clone(), action: action.to_owned(), data: Some(BASE64.encode(data)) };
         post(self.client, self.path.clone(), &body).and_then(|answer| answer.read()).map_err(|error| error.to_string())
     }
 

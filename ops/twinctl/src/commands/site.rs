@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use twin_api::sites::{Gateway, GatewayStatus, Site};
+use twin_api::{Patch, sites as api};
 use twin_client::{ApiPath, Method, Request};
 
 use super::devices::devices;
@@ -137,45 +138,34 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             calendar,
         } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
-            let mut body = super::site_profile::body(&tags, time_zone, *calendar)?;
-            super::site_profile::preview(client, output, &id, &body)?;
+            let profile = super::site_profile::body(&tags, time_zone, *calendar)?;
+            super::site_profile::preview(client, output, &id, &profile)?;
 
-            if let Some(title) = title {
-                body["title"] = title.into();
-            }
-            if let Some(enrolment) = enrolment {
-                let word = match enrolment {
-                    EnrolmentMode::Open => "open",
-                    EnrolmentMode::Registered => "registered",
-                    EnrolmentMode::List => "list",
-                };
-                body["enrolment"] = word.into();
-            }
-            if let Some(uplink) = uplink {
-                let word = match uplink {
-                    UplinkMode::Each => "each",
-                    UplinkMode::One => "one",
-                };
-                body["uplink"]["mode"] = word.into();
-            }
-            if proxy.is_some() || any_proxy {
-                body["uplink"]["proxy"] = proxy.into();
-            }
-            if let Some(policy) = on_conflict {
-                let word = match policy {
-                    GatewayConflictPolicy::Replace => "replace",
-                    GatewayConflictPolicy::DenyNew => "deny-new",
-                };
-                body["credentialConflict"] = word.into();
-            }
-            if let Some(setting) = &system_alarms {
-                body["systemAlarms"] = setting.as_str().into();
-            }
-            if let Some(cell) = cell {
-                body["place"]["cell"] = cell.into();
-            }
+            let mode = uplink.map(|mode| match mode {
+                UplinkMode::Each => api::UplinkMode::Each,
+                UplinkMode::One => api::UplinkMode::One,
+            });
+            let proxy = if any_proxy { Patch::Set(proxy) } else { proxy.into() };
+            let body = api::SitePut {
+                title: title.into(),
+                enrolment: enrolment.map(|enrolment| match enrolment {
+                    EnrolmentMode::Open => api::Enrolment::Open,
+                    EnrolmentMode::Registered => api::Enrolment::Registered,
+                    EnrolmentMode::List => api::Enrolment::List,
+                }),
+                credential_conflict: on_conflict.map(|policy| match policy {
+                    GatewayConflictPolicy::Replace => api::CredentialConflict::Replace,
+                    GatewayConflictPolicy::DenyNew => api::CredentialConflict::DenyNew,
+                }),
+                system_alarms: system_alarms
+                    .as_deref()
+                    .map(|setting| if setting == "on" { api::SystemAlarms::On } else { api::SystemAlarms::Off }),
+                uplink: (mode.is_some() || !proxy.is_keep()).then(|| api::UplinkPut { mode: mode.into(), proxy }),
+                place: cell.map(|cell| api::PlacePut { cell: Some(cell), ..api::PlacePut::default() }),
+                ..profile
+            };
 
-            let answer = client.ask(ask.json(body.to_string()))?;
+            let answer = client.ask(ask.json_of(&body))?;
             let edits = super::site_edits::set_policy(client, &id, edits)?;
             let rate = super::site_content::set_rate(client, &id, content_rate)?;
             if output.json {

@@ -1,6 +1,5 @@
 //! `twinctl site content`, and the content rate option of `twinctl site put`.
 
-use serde_json::json;
 use twin_api::content::SiteContent;
 use twin_client::{ApiPath, Method, Request};
 
@@ -50,7 +49,7 @@ pub(super) fn show(client: &Client, output: ResultPrinter, id: &str) -> Result<(
 pub(super) fn set_rate(client: &Client, id: &str, rate: Option<ContentRate>) -> Result<String, CommandError> {
     let Some(ContentRate(rate)) = rate else { return Ok(String::new()) };
     let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?.segment("content-rate")?);
-    client.ask(request.json(json!({ "bytesPerSecond": rate }).to_string()))?;
+    client.ask(request.json_of(&twin_api::content::ContentRate { bytes_per_second: rate }))?;
     Ok(format!("  content rate {}", rate_text(rate)))
 }
 

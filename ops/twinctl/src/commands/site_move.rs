@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use serde_json::json;
 use twin_api::cluster::Cells;
-use twin_api::sites::{Place, Site, Sites};
+use twin_api::sites::{Place, PlacePut, Site, SitePut, Sites};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::cli::SiteMoveArgs;
@@ -66,11 +65,13 @@ fn move_site(
     };
 
     let cell = cell.or(before.moving.as_deref()).unwrap_or(&before.cell);
-    let mut place = json!({ "place": { "cell": cell, "reason": wish.reason } });
-    if wish.auto {
-        place["place"]["auto"] = true.into();
-    }
-    let mut answer = client.ask(Request::new(Method::PUT, path.clone()).json(place.to_string()))?;
+    let place = PlacePut {
+        cell: Some(cell.to_owned()),
+        reason: wish.reason.map(String::from),
+        auto: wish.auto.then_some(true),
+    };
+    let body = SitePut { place: Some(place), ..SitePut::default() };
+    let mut answer = client.ask(Request::new(Method::PUT, path.clone()).json_of(&body))?;
     if before.cell != cell || before.moving.is_some() {
         eprintln!(
             "site {} is moving to cell {}; the move continues if you interrupt this command",

@@ -1,7 +1,8 @@
 //! Sets, previews and formats a site's tags, time zone and calendar.
 
-use serde_json::{Map, Value, json};
-use twin_api::sites::{Site, SiteCalendar};
+use serde_json::{Map, json};
+use twin_api::Patch;
+use twin_api::sites::{Site, SiteCalendar, SitePut};
 use twin_client::ApiPath;
 
 use crate::cli::CalendarArgs;
@@ -11,8 +12,11 @@ use crate::output::ResultPrinter;
 use crate::table::printable;
 
 /// Builds the site's request body from `--tag`, `--time-zone` and the calendar flags.
-pub(super) fn body(tags: &[String], time_zone: Option<String>, calendar: CalendarArgs) -> Result<Value, CommandError> {
-    let mut body = json!({});
+pub(super) fn body(
+    tags: &[String],
+    time_zone: Option<String>,
+    calendar: CalendarArgs,
+) -> Result<SitePut, CommandError> {
     let mut members = Map::new();
     for tag in tags.iter().filter(|tag| !tag.is_empty()) {
         let (name, value) = tag
@@ -22,22 +26,19 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>, calendar: Calenda
             return Err(CommandError::Usage(format!("tag {name:?} is given twice")));
         }
     }
-    if !tags.is_empty() {
-        body["tags"] = members.into();
-    }
-    if let Some(zone) = time_zone {
-        body["timeZone"] = (!zone.is_empty()).then_some(zone).into();
-    }
-    if let Some(calendar) = super::site_calendar::of_flags(calendar) {
-        body["calendar"] = calendar;
-    }
-    Ok(body)
+    Ok(SitePut {
+        tags: (!tags.is_empty()).then(|| members.into()).into(),
+        time_zone: time_zone.map_or_default(|zone| Patch::Set((!zone.is_empty()).then(|| zone.into()))),
+        calendar: super::site_calendar::of_flags(calendar).into(),
+        ..SitePut::default()
+    })
 }
 
 /// Previews the effects of `body`: of its time zone on reports, of its calendar on notifications, and of its tags on
 /// coverage. A new site has no twins, so its coverage audit is skipped, which keeps scripts that create many sites
 /// fast.
-pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &Value) -> Result<(), CommandError> {
+pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &SitePut) -> Result<(), CommandError> {
+    let body = json!(body);
     if let Some(zone) = body["timeZone"].as_str()
         && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))
     {

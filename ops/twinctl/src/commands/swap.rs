@@ -1,7 +1,8 @@
 //! `twinctl device replace` and `twinctl device move`.
 
-use serde_json::{Value, json};
-use twin_api::twins::{DeviceMoved, DeviceReplaced};
+use serde::Serialize;
+use serde_json::Value;
+use twin_api::twins::{DeviceMove, DeviceMoved, DeviceReplaced, DeviceReplacement};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body;
@@ -11,18 +12,19 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
+fn post(client: &Client, id: &str, action: &str, body: &impl Serialize) -> Result<SuccessResponse, CommandError> {
+    let path = ApiPath::new("twins").segment(id)?.segment(action)?;
+    client.ask(Request::new(Method::POST, path).json_of(body).repeatable())
+}
+
 /// Replaces or moves a device. The request is safe to retry: repeating it completes an interrupted replacement or move.
 pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCommand) -> Result<(), CommandError> {
-    let post = |id: &str, action: &str, body: String| -> Result<SuccessResponse, CommandError> {
-        let path = ApiPath::new("twins").segment(id)?.segment(action)?;
-        client.ask(Request::new(Method::POST, path).json(body).repeatable())
-    };
     match command {
         DeviceSwapCommand::Replace { old, new, same_model, force } => {
-            let body = json!({ "by": new, "sameModel": same_model, "force": force });
+            let body = DeviceReplacement { by: new.clone(), same_model: Some(same_model), force: Some(force) };
             super::limit_ranges::check_replacement(client, output, &old, &new)?;
             let lost = if output.json { Vec::new() } else { series_without_keep(client, &old) };
-            let answer = post(&old, "replace", body.to_string())?;
+            let answer = post(client, &old, "replace", &body)?;
             if output.json {
                 return output.document(&answer.body);
             }
@@ -51,22 +53,28 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
             }
 
             // Sent verbatim, so that numbers keep their formatting.
-            let desired = desired.as_deref().map_or_else(|| Ok("null".to_owned()), body::read)?;
-            if serde_json::from_str::<Value>(&desired).is_ok_and(|given| given["desired"].is_object()) {
+            let desired = desired.as_deref().map(body::verbatim).transpose()?;
+            let given = desired.as_deref().and_then(|text| serde_json::from_str::<Value>(text.get()).ok());
+            if given.is_some_and(|given| given["desired"].is_object()) {
                 return Err(CommandError::Usage(
                     "--desired is ambiguous: give the properties themselves, without a \"desired\" object around them"
                         .to_owned(),
                 ));
             }
 
-            let body = format!(r#"{{"site":{},"desired":{desired},"keepDesired":{keep_desired}}}"#, json!(site));
+            let body = DeviceMove { site: site.clone(), desired, keep_desired: Some(keep_desired) };
             if let Some(new_id) = new_id.filter(|new_id| *new_id != id) {
                 // Change the device's id before moving it. In that order, both requests are safe to repeat.
                 client.get(ApiPath::new("sites").segment(&site)?)?;
-                post(&id, "replace", json!({"by": new_id, "sameModel": true}).to_string())?;
+                post(
+                    client,
+                    &id,
+                    "replace",
+                    &DeviceReplacement { by: new_id.clone(), same_model: Some(true), force: None },
+                )?;
                 id = new_id;
             }
-            let answer = post(&id, "move", body)?;
+            let answer = post(client, &id, "move", &body)?;
 
             if output.json {
                 return output.document(&answer.body);

@@ -1,7 +1,7 @@
 //! `twinctl token`: manages access tokens.
 
 use serde_json::json;
-use twin_api::access::{NewToken, Tokens};
+use twin_api::access::{NewToken, Scope, TokenPost, Tokens};
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
@@ -17,18 +17,23 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
     match command {
         TokenCommand::Add { name, scope, site, sites, expires_in, out } => {
             let file = CredentialsFile::create(&out)?;
-            let scope = scope.unwrap_or(TokenScope::Steer).as_str();
-            let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
+            let scope = Scope::from(scope.unwrap_or(TokenScope::Steer));
             let mut shown = json!({ "name": name, "scope": scope, "file": out.display().to_string() });
-            if let Some(site) = site.as_deref() {
-                (body["site"], shown["site"]) = (site.into(), site.into());
-            }
-            if let Some(sites) = sites.as_deref() {
-                body["sites"] = sites.into();
-                shown["sites"] = sites.into();
+            for (member, value) in [("site", &site), ("sites", &sites)] {
+                if let Some(value) = value {
+                    shown[member] = value.as_str().into();
+                }
             }
 
-            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
+            let body = TokenPost {
+                name: name.clone(),
+                scope,
+                expires_in_seconds: expires_in,
+                azure_site: None,
+                site: site.clone(),
+                sites: sites.clone(),
+            };
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json_of(&body))?;
             // The response contains a secret, so it must not appear in any message.
             let Some(made) = serde_json::from_str::<NewToken>(&answer.body).ok().filter(|made| !made.token.is_empty())
             else {
@@ -51,7 +56,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             } else {
                 output::line(&format!(
                     "token {name}: scope {}, written to {}",
-                    of_site(scope, site.as_deref(), sites.as_deref()),
+                    of_site(&made.about.scope, site.as_deref(), sites.as_deref()),
                     out.display()
                 ))
             }

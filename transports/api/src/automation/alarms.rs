@@ -99,3 +99,11 @@ pub struct TestMessage {
     /// Why the receiver has not accepted the message; null if it has.
     pub error: Option<String>,
 }
+
+/// A note on an alarm.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct NoteInput {
+    #[cfg_attr(feature = "openapi", schema(max_length = 500, example = "stock moved"))]
+    pub note: Option<String>,
+}

@@ -86,3 +86,12 @@ pub struct BehaviourRunner {
     /// Why the process has no system call filter, or fails to start; null if it runs with the filter.
     pub unconfined: Option<String>,
 }
+
+/// The body of a message or a call to a twin's behaviour.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(bound = ""))]
+pub struct MessageInput<V = Value> {
+    /// Any JSON of up to 16 KiB.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub payload: Option<V>,
+}

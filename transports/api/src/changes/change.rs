@@ -153,9 +153,9 @@ pub struct ChangeWaveView {
 
 /// A method to call on each device, at most once.
 #[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(bound = ""))]
 #[serde(rename_all = "camelCase")]
-pub struct ChangeMethod {
+pub struct ChangeMethod<V = Value> {
     #[cfg_attr(
         feature = "openapi",
         schema(min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$", example = "reboot")
@@ -163,7 +163,8 @@ pub struct ChangeMethod {
     pub name: String,
     /// Payload for the device's handler. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload: Option<Value>,
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Value>))]
+    pub payload: Option<V>,
     /// Timeout for each device's response, in seconds: up to 300, and 30 by default.
     #[cfg_attr(feature = "openapi", schema(minimum = 1))]
     pub timeout_seconds: Option<f64>,

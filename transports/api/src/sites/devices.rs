@@ -95,3 +95,91 @@ pub struct AwsThing {
     /// SHA-256 of the certificate's public key, in hexadecimal.
     pub certificate_sha256: String,
 }
+
+/// An update of a site's device list.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DevicesPost {
+    /// Ids to add; ids already on the list are ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub add: Option<Vec<String>>,
+    /// Ids to remove; twins that are already registered are unaffected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remove: Option<Vec<String>>,
+}
+
+/// The request body for registering an MQTT device.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MqttDevicePost {
+    /// The device's id.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")
+    )]
+    pub id: String,
+    /// A certificate as PEM. The device then authenticates with this certificate instead of a password or an earlier
+    /// certificate. Only the SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 65536))]
+    pub certificate: Option<String>,
+    /// If true, the device authenticates with the key that the cluster derives for it, instead of its previous
+    /// certificate or keys. The derived key of an id is always the same, so a deleted device with this id can sign in
+    /// again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub derived_key: Option<bool>,
+    /// `disabled` disconnects the device and refuses all of its connections until it is `enabled` again. If absent, the
+    /// status is unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(pattern = "^(enabled|disabled)$"))]
+    pub status: Option<String>,
+}
+
+/// The request body for registering an AWS thing.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AwsThingPost {
+    /// The thing's name, which is its twin's id.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")
+    )]
+    pub id: String,
+    /// The client's certificate as PEM. Only the SHA-256 of its public key is stored, so the certificate can be renewed
+    /// with the same key.
+    #[cfg_attr(feature = "openapi", schema(max_length = 65536))]
+    pub certificate: String,
+    /// Whether the certificate may access all things of the site, including those created later; false by default.
+    pub all_things: Option<bool>,
+}
+
+/// The request body for rotating device keys.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DeviceKeysRotation {
+    /// How long the devices' old keys remain valid, in seconds; one day by default, 0 to revoke them immediately.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 31_622_400))]
+    pub overlap_seconds: Option<u64>,
+}
+
+/// The request body for a group credential. It needs either `key` or `ca`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GroupCredentialPut {
+    /// A pattern for the device ids that the credential admits. It may contain one `*`, which matches any text, and one
+    /// `{site}`, which stands for the device's site.
+    #[cfg_attr(feature = "openapi", schema(min_length = 1))]
+    pub ids: String,
+    /// The sites whose devices the credential admits; all sites by default.
+    #[cfg_attr(feature = "openapi", schema(max_items = 1000))]
+    pub sites: Option<Vec<String>>,
+    /// A group key of 16 to 64 bytes, in base64. A device's key is the HMAC-SHA256 of its id under this key.
+    pub key: Option<String>,
+    /// A CA's certificate as PEM. A device's certificate must have the device's id as its common name.
+    pub ca: Option<String>,
+}

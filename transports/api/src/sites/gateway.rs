@@ -101,3 +101,53 @@ pub struct GatewayStatus {
     /// release does not report this.
     pub devices_unregistered: Option<u16>,
 }
+
+/// The request body for adding a gateway.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GatewayPost {
+    /// The gateway's name in its site.
+    #[cfg_attr(
+        feature = "openapi",
+        schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")
+    )]
+    pub name: String,
+    /// Display name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 100, example = "above aisle 6"))]
+    pub title: Option<String>,
+    /// The gateway's own certificate as PEM; if given, no secret is generated. Only the SHA-256 of its public key is
+    /// stored: the issuer and names are not checked, and a certificate renewed with the same key need not be registered
+    /// again. The key must be ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits. If there are several
+    /// certificates, the first is used. Never send a private key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 65536))]
+    pub certificate: Option<String>,
+}
+
+/// The request body for updating a gateway.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GatewayPatch {
+    /// Display name; if null or empty, the gateway's name is shown.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[cfg_attr(feature = "openapi", schema(required, max_length = 100, example = "above aisle 6"))]
+    pub title: Option<String>,
+}
+
+/// The request body for rotating a gateway's key.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GatewayRotation {
+    /// How long the old credentials remain valid, in seconds; one day by default, 0 to revoke them immediately.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 31_622_400))]
+    pub overlap_seconds: Option<u64>,
+    /// The gateway's new certificate as PEM, as when adding a gateway. If omitted, a secret is generated, even if the
+    /// gateway had a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(max_length = 65536))]
+    pub certificate: Option<String>,
+}

@@ -90,8 +90,8 @@ pub struct Site {
 }
 
 /// The rule for which devices may have a twin in a site.
-#[cfg(feature = "openapi")]
-#[derive(utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Enrolment {
     /// Only devices that were registered by PUT, or that a template admits.
@@ -106,8 +106,8 @@ pub enum Enrolment {
 /// The policy for two gateways that connect with the same credentials but different outboxes. Conflicts are reported to
 /// both gateways and in the audit log. A gateway that reconnects with its own outbox always replaces its older session
 /// immediately.
-#[cfg(feature = "openapi")]
-#[derive(utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum CredentialConflict {
     /// The newer connection is accepted, and the older session is closed.
@@ -117,8 +117,8 @@ pub enum CredentialConflict {
 }
 
 /// Whether offline gateways and devices, and faults of boxes, open alarms without any rule.
-#[cfg(feature = "openapi")]
-#[derive(utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum SystemAlarms {
     On,
@@ -160,8 +160,8 @@ pub struct Uplink {
 
 /// `each`: every gateway has its own connection. `one`: one of the gateways with LAN settings holds a shared uplink,
 /// and the others connect through it.
-#[cfg(feature = "openapi")]
-#[derive(utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum UplinkMode {
     Each,

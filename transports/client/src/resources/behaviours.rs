@@ -1,8 +1,8 @@
 //! Inspects, tests, calls and rolls back behaviours, and sends messages to twins. [`Client::put_definition`] uploads a
 //! behaviour.
 
-use serde_json::{Value, json};
-use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, CallReply, TwinBehaviour};
+use serde_json::Value;
+use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, CallReply, MessageInput, TwinBehaviour};
 
 use super::{Definition, DefinitionKind, twins};
 use crate::{Client, Error, Key, Method, Request};
@@ -38,7 +38,7 @@ impl Client {
     /// error code in [`Problem::rule`](crate::Problem::rule).
     pub fn call_behaviour(&self, id: &str, name: &str, payload: &Value, key: &Key) -> Result<Value, Error> {
         let path = twins::path(id)?.segment("calls")?.segment(name)?;
-        let request = Request::new(Method::POST, path).json(json!({ "payload": payload })).key(key);
+        let request = Request::new(Method::POST, path).json_of(&MessageInput { payload: Some(payload) }).key(key);
         Ok(self.send(&request)?.json::<CallReply>()?.reply)
     }
 
@@ -52,6 +52,7 @@ impl Client {
     /// eight idempotency keys for writes.
     pub fn send_keyed_message(&self, id: &str, name: &str, payload: &Value, key: &Key) -> Result<(), Error> {
         let path = twins::path(id)?.segment("messages")?.segment(name)?;
-        self.send(&Request::new(Method::POST, path).json(json!({ "payload": payload })).key(key)).map(drop)
+        self.send(&Request::new(Method::POST, path).json_of(&MessageInput { payload: Some(payload) }).key(key))
+            .map(drop)
     }
 }

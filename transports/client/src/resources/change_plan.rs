@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
+use twin_api::changes as api;
 
 /// The plan for a change of many twins. Start from `ChangePlan::default()`, and set fields. Fields that are `None` use
 /// the node's default.
@@ -75,35 +76,36 @@ pub enum Wave {
 
 impl ChangePlan {
     /// The body of `POST /changes`.
-    pub(super) fn body(&self) -> Value {
-        let method = self.method.as_ref().map(|ChangeMethod { name, payload, timeout }| {
-            json!({ "name": name, "payload": payload, "timeoutSeconds": timeout.as_secs_f64() })
-        });
+    pub(super) fn body(&self) -> api::ChangeInput {
+        let plan = self.clone();
+        let wave = |wave| match wave {
+            Wave::Sites(sites) => api::ChangeWave::of_sites(sites),
+            Wave::Percent(percent) => api::ChangeWave::of_percent(percent),
+        };
 
-        let mut body = json!({
-            "id": self.id,
-            "where": self.condition,
-            "list": self.list.then_some(true),
-            "desired": self.desired,
-            "tags": self.tags,
-            "method": method,
-            "startAt": self.start_at,
-            "waves": (!self.waves.is_empty()).then_some(&self.waves),
-            "next": self.next_applied_percent.map(|percent| json!({ "appliedPercent": percent })),
-            "halt": self.halt_rejected_percent.map(|percent| json!({ "rejectedPercent": percent })),
-            "atLeast": self.at_least,
-            "settle": self.settle.map(|settle| format!("PT{}S", settle.as_secs())),
-            "soak": self.soak.map(|soak| format!("PT{}S", soak.as_nanos().div_ceil(1_000_000_000))),
-            "approve": self.approve.then_some(true),
-            "prefetch": self.prefetch.map(|prefetch| format!("PT{}S", prefetch.as_secs())),
-            "appliedIf": self.applied_if,
-            "failedIf": self.failed_if,
-        });
-
-        if let Value::Object(members) = &mut body {
-            members.retain(|_, value| !value.is_null());
+        api::ChangeInput {
+            id: plan.id,
+            r#where: plan.condition,
+            list: plan.list.then_some(true),
+            desired: plan.desired,
+            tags: plan.tags,
+            method: plan.method.map(|ChangeMethod { name, payload, timeout }| api::ChangeMethod {
+                name,
+                payload: Some(payload),
+                timeout_seconds: Some(timeout.as_secs_f64()),
+            }),
+            start_at: plan.start_at,
+            waves: (!plan.waves.is_empty()).then(|| plan.waves.into_iter().map(wave).collect()),
+            next: plan.next_applied_percent.map(|applied_percent| api::ChangeNext { applied_percent }),
+            halt: plan.halt_rejected_percent.map(|rejected_percent| api::ChangeHalt { rejected_percent }),
+            at_least: plan.at_least,
+            settle: plan.settle.map(|settle| format!("PT{}S", settle.as_secs())),
+            soak: plan.soak.map(|soak| format!("PT{}S", soak.as_nanos().div_ceil(1_000_000_000))),
+            approve: plan.approve.then_some(true),
+            prefetch: plan.prefetch.map(|prefetch| format!("PT{}S", prefetch.as_secs())),
+            applied_if: plan.applied_if,
+            failed_if: plan.failed_if,
         }
-        body
     }
 }
 
@@ -113,8 +115,9 @@ mod tests {
 
     #[test]
     fn gates_are_sent_only_if_set_and_a_soak_time_is_rounded_up() {
-        assert_eq!(ChangePlan::default().body(), json!({"id": ""}));
+        let gates = |plan: &ChangePlan| (plan.body().soak, plan.body().approve);
+        assert_eq!(gates(&ChangePlan::default()), (None, None));
         let plan = ChangePlan { soak: Some(Duration::from_millis(500)), approve: true, ..ChangePlan::default() };
-        assert_eq!(plan.body(), json!({"id": "", "soak": "PT1S", "approve": true}));
+        assert_eq!(gates(&plan), (Some("PT1S".to_owned()), Some(true)));
     }
 }

@@ -6,7 +6,7 @@ use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};
 use ureq::http::Method;
 
 use super::{ChangePlan, Update, found};
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::{ApiPath, Client, Error, Request};
 
 /// A change of many twins, and its progress.
@@ -104,7 +104,7 @@ impl Client {
     /// Starts a change, which then runs in the background. A different plan with an existing id is refused with
     /// `change-exists`.
     pub fn start_change(&self, plan: &ChangePlan) -> Result<Change, Error> {
-        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(plan.body()).repeatable())?.json()
+        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json_of(&plan.body()).repeatable())?.json()
     }
 
     /// Uploads the list of twins for a change whose plan sets [`ChangePlan::list`]. Only the `desired` and `tags` of
@@ -118,12 +118,12 @@ impl Client {
             body.extend([&Value::Object(line).to_string(), "\n"]);
         }
         let request = Request::new(Method::PUT, path(id)?.segment("twins")?).body("application/x-ndjson", body);
-        self.send(&request.wait_longer(QUESTION_TIMEOUT))?.json()
+        self.send(&request.wait_longer(QUERY_TIMEOUT))?.json()
     }
 
     /// Reads a change with its total and per-site counts. Returns `None` if it does not exist.
     pub fn change(&self, id: &str) -> Result<Option<Change>, Error> {
-        let request = Request::get(path(id)?.query("by", "site")).wait_longer(QUESTION_TIMEOUT);
+        let request = Request::get(path(id)?.query("by", "site")).wait_longer(QUERY_TIMEOUT);
         found(self.send(&request).and_then(|response| response.json()), "change-not-found")
     }
 

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use twin_api::automation::{DefinitionInCell, SinkTest};
 
 use super::{Items, found};
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::{ApiPath, Client, Error, Method, Request};
 
 const NOT_FOUND: &str = "definition-not-found";
@@ -127,13 +127,13 @@ impl Client {
     /// Shows what a rule would do now, without storing it.
     pub fn test_rule(&self, name: &str, body: &Value) -> Result<RuleTest, Error> {
         let path = DefinitionKind::Rule.path().segment(name)?.segment("test")?;
-        self.send(&Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT))?.json()
+        self.send(&Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUERY_TIMEOUT))?.json()
     }
 
     /// Sends a sample message to a sink.
     pub fn test_sink(&self, name: &str) -> Result<SinkTest, Error> {
         let path = DefinitionKind::Sink.path().segment(name)?.segment("test")?;
-        self.send(&Request::new(Method::POST, path).wait_longer(QUESTION_TIMEOUT))?.json()
+        self.send(&Request::new(Method::POST, path).wait_longer(QUERY_TIMEOUT))?.json()
     }
 
     /// Resumes a paused sink.

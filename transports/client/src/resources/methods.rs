@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
+use twin_api::twins::MethodCall;
 use ureq::http::Method;
 
 use super::twins;
@@ -29,7 +30,7 @@ impl Client {
     /// with `not-connected` if the device is offline, and with `method-timed-out` if it does not respond in time.
     pub fn call_method(&self, id: &str, name: &str, payload: &Value, timeout: Duration) -> Result<MethodAnswer, Error> {
         let path = twins::path(id)?.segment("methods")?.segment(name)?;
-        let body = json!({ "payload": payload, "timeoutSeconds": timeout.as_secs_f64() });
-        self.send(&Request::new(Method::POST, path).json(body).key(&Key::Generated).wait_longer(timeout))?.json()
+        let body = MethodCall { payload: Some(payload), timeout_seconds: Some(timeout.as_secs_f64()) };
+        self.send(&Request::new(Method::POST, path).json_of(&body).key(&Key::Generated).wait_longer(timeout))?.json()
     }
 }

@@ -3,11 +3,12 @@
 use std::{fmt, vec};
 
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
+use twin_api::twins::QueryInput;
 use ureq::http::Method;
 
 use super::Twin;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::{ApiPath, Client, Error, Request};
 
 /// Selects the twins to list. The default selects all.
@@ -90,20 +91,17 @@ impl Client {
             .query_if("where", filter.condition.as_deref())
             .query_if("limit", filter.page_size.map(|size| size.to_string()).as_deref());
         Pages::new(self, "twins", move |cursor| {
-            Request::get(path.clone().query_if("cursor", cursor)).wait_longer(QUESTION_TIMEOUT)
+            Request::get(path.clone().query_if("cursor", cursor)).wait_longer(QUERY_TIMEOUT)
         })
     }
 
     /// Runs a query. Each row is deserialized as a `T`: a struct of the columns, a `serde_json::Value`, or a [`Twin`]
     /// for `SELECT *`.
-    pub fn query<T: DeserializeOwned>(&self, question: &str) -> Pages<T> {
-        let question = question.to_owned();
+    pub fn query<T: DeserializeOwned>(&self, query: &str) -> Pages<T> {
+        let query = query.to_owned();
         Pages::new(self, "items", move |cursor| {
-            let mut body = json!({ "query": question });
-            if let Some(cursor) = cursor {
-                body["cursor"] = cursor.into();
-            }
-            Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT)
+            let body = QueryInput { query: query.clone(), cursor: cursor.map(String::from), limit: None };
+            Request::new(Method::POST, ApiPath::new("query")).json_of(&body).only_reads().wait_longer(QUERY_TIMEOUT)
         })
     }
 }

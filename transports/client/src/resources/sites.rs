@@ -1,7 +1,7 @@
 //! Sites and their gateways.
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use twin_api::sites::GatewayPost;
 use ureq::http::{Method, StatusCode};
 
 use super::{Pages, found};
@@ -81,7 +81,7 @@ impl Client {
 
     /// Creates a site or updates its settings.
     pub fn put_site(&self, id: &str, settings: &SiteSettings) -> Result<Site, Error> {
-        self.send(&Request::new(Method::PUT, path(id)?).json(json!(settings)).key(&Key::Generated))?.json()
+        self.send(&Request::new(Method::PUT, path(id)?).json_of(settings).key(&Key::Generated))?.json()
     }
 
     /// Deletes a site and, with `cascade`, its gateways and twins. Succeeds if the site does not exist. Returns `false`
@@ -95,7 +95,8 @@ impl Client {
     /// response is lost, the call fails with `idempotency-key-spent`. In that case, remove the gateway and add it
     /// again.
     pub fn add_gateway(&self, site: &str, name: &str) -> Result<String, Error> {
-        let request = Request::new(Method::POST, path(site)?.segment("gateways")?).json(json!({ "name": name }));
+        let body = GatewayPost { name: name.to_owned(), ..GatewayPost::default() };
+        let request = Request::new(Method::POST, path(site)?.segment("gateways")?).json_of(&body);
         Ok(self.send(&request.key(&Key::Generated))?.json::<serde_json::Value>()?.to_string())
     }
 

@@ -21,7 +21,6 @@ use crate::azure::problem::{ERROR_CODE, code};
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::document::json as answer;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::routing::forward::{CellFailure, CellRequest, PART_HEADER, ask_cell_once, unavailable, wanted_part};
 use crate::routing::guard::audit_detail;
 
@@ -48,7 +47,6 @@ pub(in crate::azure) async fn post(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let items = read_items(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let count = items.len();
     let described = items.iter().map(describe).collect::<Vec<_>>().join(", ");

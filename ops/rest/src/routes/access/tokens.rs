@@ -8,21 +8,18 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::access as api;
 use twin_automation::SiteCondition;
 use twin_cluster::tokens::{NewToken, TokenError, TokenRequest, TokenScope, TokenView};
-use twin_core::ids::SiteId;
+use twin_core::ids::{SiteId, TokenName};
 use twin_core::site::SiteReach;
-use twin_core::value::{Members, Number, Value};
 use twin_people::{Rights, Session};
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::limits::TOKEN_LIFE_MAX;
 use crate::openapi::idempotency::CREDENTIAL_KEYS;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::{json, render, time};
 use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
-use crate::request::segments::{parse_site, parse_token, token_name};
+use crate::request::segments::token_name;
+use crate::request::typed::{id_at, in_range, read_body};
 use crate::route::routes;
 use crate::routing::auth::admitted;
 use crate::routing::caller::Credential;
@@ -49,7 +46,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Keyed(CREDENTIAL_KEYS),
         openapi(
             tag = "access", operation_id = "addToken", summary = "Creates an admin token",
-            request_body(content = PostBody, content_type = "application/json"),
+            request_body(content = api::TokenPost, content_type = "application/json"),
             responses(
                 (status = 201, description = "The token, shown once", body = api::NewToken),
                 (status = 404, description = "Site not found"),
@@ -72,33 +69,6 @@ routes! {
             ),
         )
     }
-}
-
-/// The request body for creating a token.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = TokenPost)]
-pub(crate) struct PostBody {
-    /// The token's name, shown in listings and in the audit log.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    name: String,
-    /// The token's permissions.
-    scope: api::Scope,
-    /// The token's lifetime in seconds, measured by the node's clock. By default, the token never expires.
-    #[schema(minimum = 1, maximum = 316_224_000)]
-    expires_in_seconds: Option<u64>,
-    /// Makes the token a shared access policy for Azure's service SDKs, which use it to sign requests instead of
-    /// sending it. The value is the site in which the policy registers devices.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    azure_site: Option<String>,
-    /// Limits the token to the twins of this site; deleting the site revokes the token. Not allowed with scope
-    /// `operate` or with `azureSite`.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    site: Option<String>,
-    /// In place of `site`: limits the token to the sites for which this condition holds at the time of each request.
-    #[schema(example = "site.tags.region = 'north'")]
-    sites: Option<String>,
 }
 
 /// Builds the response body for a new token, which includes its secret.
@@ -160,7 +130,6 @@ impl From<TokenError> for HttpProblem {
 }
 
 async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let caller = admitted(&rest, &request)?;
     let body = match caller.credential {
         Credential::Session(session, _) => session_body(&session),
@@ -172,33 +141,29 @@ async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespon
     json(StatusCode::OK, &body)
 }
 
-async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(token_body).collect();
     json(StatusCode::OK, &api::Tokens { tokens })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given =
-        members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site", "sites"], "a new token")?;
+    let given: api::TokenPost = read_body(&request, payload).await?;
 
-    let name = parse_token(text(&given, "name", "the name of the new token")?).map_err(|p| p.at("/name"))?;
-    let scope = text(&given, "scope", "\"read\", \"steer\", \"operate\", \"edit\" or \"report\"")?;
-    let scope = TokenScope::from_text(scope).ok_or_else(|| {
-        HttpProblem::rule(
-            "not-a-scope",
-            "/scope",
-            "scope must be \"read\", \"steer\", \"operate\", \"edit\" or \"report\"",
-        )
-    })?;
-    let lives_for = parse_lifetime(given.get("expiresInSeconds"))?;
+    let name: TokenName = id_at("/name", &given.name)?;
+    let scope = match given.scope {
+        api::Scope::Read => TokenScope::Read,
+        api::Scope::Steer => TokenScope::Steer,
+        api::Scope::Operate => TokenScope::Operate,
+        api::Scope::Edit => TokenScope::Edit,
+        api::Scope::Report => TokenScope::Report,
+    };
+    let lives_for =
+        in_range("expiresInSeconds", given.expires_in_seconds, 1..=TOKEN_LIFE_MAX.as_secs())?.map(Duration::from_secs);
     let ends =
         lives_for.map_or_else(|| "never ends".to_owned(), |lifetime| format!("ends in {} s", lifetime.as_secs()));
 
-    let policy_site = site_in(&given, "azureSite")?;
-    let site = site_in(&given, "site")?;
+    let policy_site = given.azure_site.map(|site| id_at::<SiteId>("/azureSite", &site)).transpose()?;
+    let site = given.site.map(|site| id_at::<SiteId>("/site", &site)).transpose()?;
     if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
         let detail =
             "a token limited to a site must have scope \"read\", \"steer\", \"edit\" or \"report\", and no azureSite";
@@ -212,7 +177,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         ));
     }
 
-    let group = group_in(&given)?;
+    let group = given.sites;
+    group.as_deref().map(SiteCondition::parse).transpose()?;
     if group.is_some()
         && (matches!(scope, TokenScope::Operate | TokenScope::Report) || policy_site.is_some() || site.is_some())
     {
@@ -252,46 +218,6 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     rest.cluster.registry()?.revoke_token(&token_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
-}
-
-fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, HttpProblem> {
-    match given.get(name) {
-        Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} must be a string"))),
-        None => Err(HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is required: {what}"))),
-    }
-}
-
-/// Reads the optional member `name` as a site id.
-fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
-    if matches!(given.get(name), None | Some(Value::Null)) {
-        return Ok(None);
-    }
-    parse_site(text(given, name, "a site id")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
-}
-
-fn group_in(given: &Members) -> Result<Option<String>, HttpProblem> {
-    if matches!(given.get("sites"), None | Some(Value::Null)) {
-        return Ok(None);
-    }
-    let condition = text(given, "sites", "a condition")?;
-    SiteCondition::parse(condition)?;
-    Ok(Some(condition.to_owned()))
-}
-
-fn parse_lifetime(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
-    let longest = TOKEN_LIFE_MAX.as_secs();
-    match given {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Number(Number::Integer(seconds))) if (1..=longest.cast_signed()).contains(seconds) => {
-            Ok(Some(Duration::from_secs(seconds.cast_unsigned())))
-        }
-        Some(_) => {
-            let detail = format!("expiresInSeconds must be an integer from 1 to {longest}");
-            Err(HttpProblem::rule("out-of-range", "/expiresInSeconds", detail).with_limit(longest))
-        }
-    }
 }

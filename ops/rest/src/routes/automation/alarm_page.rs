@@ -7,7 +7,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use twin_automation::{AlarmAction, AlarmSelector, SeriesRange};
 use twin_automation_engine::{AlarmCommand, AlarmQuery, ListedAlarm};
 use twin_core::availability::AvailabilityState;
@@ -22,16 +22,16 @@ use twin_notification::{AlarmReference, Contact, LinkHolder, alarm_words};
 use twin_words::Language;
 use utoipa::ToSchema;
 
-use super::alarms::{AlarmBody, note_in};
+use super::alarms::{AlarmBody, checked_note};
 use super::series::SeriesBody;
 use super::vocabulary::{AlarmTexts, SiteConventions, language};
 use crate::audit::{Kind, Record};
 use crate::limits::ALARM_READINGS_MS;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::{is_declared_offline, json};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::parse_site;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routes::people::sign_in::record_refusal;
 use crate::routing::auth::admitted;
@@ -55,6 +55,7 @@ routes! {
 
     POST "/alarm-link" => by_link {
         scope: Public, cell: SiteParameter, site_tokens: Refused, idempotency: Ignored,
+        parameters: ["site", "twin", "name", "number", "language"],
     }
 }
 
@@ -134,14 +135,20 @@ fn not_found() -> HttpProblem {
     HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", "the alarm has ended, or does not exist")
 }
 
+/// The body that the alarm's page sends.
+#[derive(Deserialize)]
+struct LinkResponse {
+    #[serde(default)]
+    code: String,
+    note: Option<String>,
+}
+
 /// Returns the alarm that a link code grants access to. If the body has a non-empty `note`, acknowledges the alarm
 /// first.
 async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let page = Page::new(&request, &rest)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
-    let given = members(body, &["code", "note"], "a response to an alarm")?;
-    let note = note_in(&given)?;
-    let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
+    let LinkResponse { code, note } = &read_body(&request, payload).await?;
+    let note = checked_note(note.as_deref())?;
     let Some((holder, mut listed)) = Box::pin(page.check_code(code)).await? else {
         let detail = "the alarm's link has expired or is invalid: sign in instead";
         record_refusal(&request, &rest, detail.to_owned());
@@ -163,7 +170,7 @@ async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 
 impl<'a> Page<'a> {
     fn new(request: &HttpRequest, rest: &'a RestState) -> Result<Self, HttpProblem> {
-        let query = QueryParameters::read(request, &["site", "twin", "name", "number", "language"])?;
+        let query = QueryParameters::of(request)?;
         let missing = || HttpProblem::bad_request("bad-parameter", "site, name and number are required");
         let twin = query.get("twin").map(TwinId::new).transpose();
         let wanted = AlarmReference {

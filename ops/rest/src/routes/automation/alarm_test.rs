@@ -32,7 +32,7 @@ routes! {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let sends = QueryParameters::read(&request, &["send"])?.flag("send")? == Some(true);
+    let sends = QueryParameters::of(&request)?.flag("send")? == Some(true);
     bodiless(payload, "testing a twin's alarms").await?;
     let twin = twin_id(&request)?;
     let site = document_of(&rest, &twin, TwinCommand::Read, 0).await?.0.site;

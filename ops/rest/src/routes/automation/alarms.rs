@@ -13,17 +13,17 @@ use twin_automation_engine::{AlarmCommand, AlarmQuery, ListedAlarm};
 use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_core::time_text::rfc3339;
-use twin_core::value::{Members, Value};
+use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use super::people_description::NoteInput;
 use crate::RestState;
 use crate::all_cells::{PARTIAL, missing_cells, suggest_partial};
-use crate::request::body::{AcceptedContentType, check_content_type, malformed, members, read_bytes};
+use crate::request::body::{AcceptedContentType, check_content_type, malformed, read_bytes};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};
+use crate::request::typed::decode;
 use crate::route::{CellOf, Route, SiteTokens, routes};
 use crate::routing::auth::admitted;
 
@@ -60,7 +60,7 @@ routes! {
                 ("source" = Option<String>, Query, description = "The alarm's source. Required if several sources (device, rule, system) have an open alarm with this name", pattern = "^(device|rule|behaviour|system)?$"),
                 ("number" = Option<String>, Query, description = "The alarm's `number`. If given, a delayed request cannot affect a later alarm with the same name", pattern = "^[0-9]*$"),
             ),
-            request_body(content = Option<NoteInput>, content_type = "application/json"),
+            request_body(content = Option<api::NoteInput>, content_type = "application/json"),
             responses(
                 (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
                 (status = 404, description = "The {owner} or the open alarm was not found"),
@@ -174,31 +174,16 @@ impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
     }
 }
 
-/// Reads a query parameter that names one of `choices`.
-fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, HttpProblem> {
-    let Some(text) = query.get(name) else { return Ok(None) };
-    choices.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value)).ok_or_else(|| {
-        let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
-        HttpProblem::bad_request(
-            "bad-parameter",
-            format!("query parameter {name:?} must be one of {words}, not {text:?}"),
-        )
-    })
-}
-
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(
-        &request,
-        &["state", "site", "twin", "severity", "acknowledged", "limit", "cursor", PARTIAL],
-    )?;
+    let query = QueryParameters::of(&request)?;
     let is_partial = query.flag(PARTIAL)? == Some(true);
     let twin = query.get("twin").map(TwinId::new).transpose();
     let after = query.get("cursor").map(str::parse).transpose();
     let query = AlarmQuery {
-        is_cleared: choice(&query, "state", &[("open", false), ("cleared", true)])?.unwrap_or(false),
+        is_cleared: query.choice("state", &[("open", false), ("cleared", true)])?.unwrap_or(false),
         site: query.get("site").map(parse_site).transpose()?,
         twin: twin.map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))?,
-        severity: choice(&query, "severity", &Severity::ALL.map(|severity| (severity.name(), severity)))?,
+        severity: query.choice("severity", &Severity::ALL.map(|severity| (severity.name(), severity)))?,
         is_acknowledged: query.flag("acknowledged")?,
         after: after.map_err(|()| {
             HttpProblem::bad_request(
@@ -227,12 +212,12 @@ async fn read_note(request: &HttpRequest, payload: Payload) -> Result<String, Ht
     }
     check_content_type(request, AcceptedContentType::Json)?;
     let body = twin_core::json::parse(&bytes, "the body").map_err(|error| malformed(&error))?;
-    note_in(&members(body, &["note"], "an action on an alarm")?)
+    checked_note(decode::<api::NoteInput>(&body)?.note.as_deref())
 }
 
-/// Reads the member `note`. Returns an empty string if it is absent or null.
-pub(super) fn note_in(given: &Members) -> Result<String, HttpProblem> {
-    let note = given.get("note").filter(|note| **note != Value::Null).map_or(Some(""), Value::as_str).map(str::trim);
+/// Checks and trims the member `note`. Returns an empty string if it is absent.
+pub(super) fn checked_note(note: Option<&str>) -> Result<String, HttpProblem> {
+    let note = Some(note.unwrap_or_default().trim());
     let note = note.filter(|note| note.chars().count() <= NOTE_CHARS_MAX && !note.contains(char::is_control));
     note.map(str::to_owned).ok_or_else(|| {
         let detail = format!("note must be one line of at most {NOTE_CHARS_MAX} characters");
@@ -241,7 +226,7 @@ pub(super) fn note_in(given: &Members) -> Result<String, HttpProblem> {
 }
 
 async fn act(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["source", "number"])?;
+    let query = QueryParameters::of(&request)?;
     let text = read_note(&request, payload).await?;
     let (name, action) = alarm_action(&request)?;
     let missing = HttpProblem::new(
@@ -249,7 +234,7 @@ async fn act(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         "alarm-not-found",
         format!("no open alarm {name:?} matches the request"),
     );
-    let source = choice(&query, "source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
+    let source = query.choice("source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
     let selector = AlarmSelector { name, source, number: query.number("number", 0..=u64::MAX)? };
     let action = if action == "clear" { AlarmAction::Clear } else { AlarmAction::Acknowledge };
     let automation = rest.cluster.automation();

@@ -9,8 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, invalid};
-use twin_automation_engine::Draft;
-use twin_automation_engine::{Automation, Code, PostedMessage, PutOutcome};
+use twin_automation_engine::{Automation, Code, Draft, PostedMessage, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
@@ -24,8 +23,8 @@ use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{definition_name, twin_id, twin_item_name};
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -76,7 +75,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "testBehaviour",
             summary = "Tests behaviour code on a copy of a twin, and commits nothing",
-            request_body(content = super::description::BehaviourTestInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/BehaviourTestInput"), content_type = "application/json"),
             responses((status = 200, description = "The test's result, even if the code failed", body = api::BehaviourTest), (status = 404, description = "Twin not found")),
         )
     }
@@ -86,7 +85,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "sendMessage",
             summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",
-            request_body(content = super::description::MessageInput, content_type = "application/json"),
+            request_body(content = api::MessageInput, content_type = "application/json"),
             responses(
                 (status = 202, description = "The message is durably queued for the behaviour", body = api::AcceptedMessage),
                 (status = 404, description = "Twin not found"),
@@ -147,7 +146,6 @@ fn parsed(text: Option<&[u8]>) -> Json {
 }
 
 async fn roll_back(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "rolling back a behaviour").await?;
     let name = definition_name(&request)?;
     let automation = rest.cluster.automation().of_all_sites()?;
@@ -158,7 +156,6 @@ async fn roll_back(request: HttpRequest, payload: Payload, rest: Data<RestState>
 }
 
 async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let name = definition_name(&request)?;
     let automation = rest.cluster.automation().of_all_sites()?;
     let lines = automation.behaviour_logs(&name).await?.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
@@ -171,14 +168,12 @@ async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     json(StatusCode::OK, &api::BehaviourLog { items: items.collect() })
 }
 
-async fn runner(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn runner(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let unconfined = rest.cluster.automation().settings()?.runners.check_confinement().await.err();
     json(StatusCode::OK, &api::BehaviourRunner { unconfined })
 }
 
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let view = rest.cluster.automation().behaviour(&twin_id(&request)?).await?;
     let view = view.as_ref();
     let error = view.and_then(|view| view.last_error.as_ref());
@@ -193,7 +188,6 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 }
 
 async fn dry_run(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
     let mut trial = members(body, &TEST_MEMBERS, "a test")?;
@@ -206,11 +200,9 @@ async fn dry_run(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 }
 
 async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let name = twin_item_name(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
-    let content = members(body, &["payload"], "a message")?.remove("payload").unwrap_or_default();
+    let content = read_body::<api::MessageInput<Value>>(&request, payload).await?.payload.unwrap_or_default();
     let once = keyed(&request, "message 1", &[twin.as_str(), name.as_str(), &to_compact(&content)])?;
     let has_key = once.is_some();
     let sent = rest.cluster.automation().send_message(&twin, (name, &content), once).await?;

@@ -6,13 +6,13 @@ use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use twin_api::automation as api;
 use twin_automation::{Call, CallerKind};
 use twin_core::behaviour_call::CallResponse;
+use twin_core::value::Value;
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::idempotency::{is_retry, key, mark_replayed};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{twin_id, twin_item_name};
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::caller::{Caller, Credential};
 
@@ -25,7 +25,7 @@ routes! {
             description = "The call runs in order with the twin's other causes, and is answered once its turn is committed.",
             params(("Idempotency-Retry" = Option<bool>, Header, nullable = false, description = "`true` if an earlier attempt with this key \
                 has an unknown outcome. The response is then kept even if the call has no effect, so that attempt cannot take effect later")),
-            request_body(content = super::description::MessageInput, content_type = "application/json"),
+            request_body(content = api::MessageInput, content_type = "application/json"),
             responses(
                 (status = 200, description = "The code's reply", body = api::CallReply),
                 (status = 404, description = "Twin not found"),
@@ -43,12 +43,10 @@ const KEYS: &str = "A client-chosen key that makes this call safe to retry. If t
                     full, a new key gets 429";
 
 async fn call(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let name = twin_item_name(&request)?;
 
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
-    let content = members(body, &["payload"], "a call")?.remove("payload").unwrap_or_default();
+    let content = read_body::<api::MessageInput<Value>>(&request, payload).await?.payload.unwrap_or_default();
     let call = Call::new(name, &content, caller_of(&request)?)?
         .with_key(key(request.headers())?, is_retry(request.headers())?);
 

@@ -23,8 +23,8 @@ use crate::limits::CONFIG_DEFINITIONS_MAX;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::{json, json_value};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_gateway, parse_site};
+use crate::request::typed::decode_member;
 use crate::route::routes;
 use crate::routes::sites::settings::title;
 
@@ -34,14 +34,13 @@ routes! {
         traits: [Query],
         openapi(
             tag = "automation", operation_id = "testConfig", summary = "Validates definitions and sites together, and stores nothing",
-            request_body(content = super::description::ConfigInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/ConfigInput"), content_type = "application/json"),
             responses((status = 200, description = "A result for each item, also for an invalid one", body = ConfigTest)),
         )
     }
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let given = read_json(&request, payload, AcceptedContentType::Json).await?.value;
     let body = Body::new(&given, Path::root(), "a configuration", &["definitions", "sites", "prune", "effects"])?;
     let objects = |member| {
@@ -260,7 +259,7 @@ fn test_site(site: &Value, now: WallTime) -> Result<TestedItem, HttpProblem> {
         members(site.clone(), &["site", "title", "tags", "timeZone", "calendar", "serial", "gateway"], "a site")?;
     let text = |member: &str| given.get(member).and_then(Value::as_str);
     let site = parse_site(text("site").unwrap_or_default())?;
-    given.get("title").map(title).transpose()?;
+    title(decode_member::<Option<String>>("title", given.get("title").unwrap_or(&Value::Null))?.as_deref())?;
     given.get("calendar").map(|calendar| CalendarChange::parse(calendar, String::new(), now)).transpose()?;
     let profile = ProfileChange::parse(&given)?.map_or_default(ProfileChange::into_members);
     if let Some(serial) = text("serial") {

@@ -46,8 +46,7 @@ routes! {
     }
 }
 
-async fn coverage(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn coverage(_: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     json(StatusCode::OK, &api::Coverage { enabled: true, explicit: true, limits: true })
 }
 
@@ -75,7 +74,7 @@ fn listed(pairs: Vec<CoveragePair>) -> Vec<CoveragePair> {
 }
 
 async fn of_site(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let after = QueryParameters::read(&request, &["cursor"])?.get("cursor").map(TwinId::new).transpose();
+    let after = QueryParameters::of(&request)?.get("cursor").map(TwinId::new).transpose();
     let after = after.map_err(|_| HttpProblem::bad_request("bad-cursor", "the cursor is not the `next` of a page"))?;
     let page = rest.cluster.automation().site_coverage(&site_id(&request)?, after).await?;
     let items = page.twins.into_iter().flat_map(|TwinCoverage { site, twin, pairs }| {

@@ -17,11 +17,12 @@ use twin_health::{CoverageDraft, Health};
 use twin_notification::Notification;
 use twin_people::SignIn;
 use utoipa::ToSchema;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::{Operation, ParameterIn};
 
-use super::description::{BehaviourInput, FilterInput, RuleInput, SeriesInput, SinkInput, TemplateInput};
-use super::people_description::{ClaimValue, PolicyInput, RoleInput, SignInInput};
 use super::warnings::warnings;
 use crate::RestState;
+use crate::openapi::description::text_parameter;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
@@ -53,7 +54,6 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
         variants: each_kind,
-        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, ClaimValue, PolicyInput, TemplateInput],
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
             description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing. \
@@ -92,7 +92,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("storing a definition (the request is safe to retry)"),
         openapi(
             tag = "access", operation_id = "putSignIn", summary = "Sets how people sign in",
-            request_body(content = SignInInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/SignInInput"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
                 (status = 201, description = "Created", body = DefinitionBody<'_>),
@@ -112,7 +112,13 @@ routes! {
 /// Expands the template into one route for each kind of definition. Reading sinks, roles and policies needs scope
 /// `operate`, because they contain addresses.
 fn each_kind(template: Route) -> Vec<Route> {
-    let of = |(kind, kinds)| template.variant(&[("kind", kind), ("kinds", kinds)]);
+    let of = |(kind, kinds)| {
+        let mut route = template.variant(&[("kind", kind), ("kinds", kinds)]);
+        if kind == "template" && !route.method.is_safe() {
+            route.extensions.push(describe_discard);
+        }
+        route
+    };
     let open = [
         ("rule", "rules"),
         ("filter", "filters"),
@@ -123,6 +129,12 @@ fn each_kind(template: Route) -> Vec<Route> {
     .map(of);
     let closed = [("sink", "sinks"), ("role", "roles"), ("policy", "policies")].map(of);
     open.into_iter().chain(closed.map(|route| Route { scope: Scope::Operate, ..route })).collect()
+}
+
+fn describe_discard(operation: &mut Operation) {
+    let what = "`coverage`: proceed even if twins would go unwatched";
+    let discard = text_parameter("discard", ParameterIn::Query, what, (0, 8, "^(coverage)?$"));
+    operation.parameters.get_or_insert_default().push(RefOr::T(discard));
 }
 
 /// The path segment of each kind of definition.
@@ -230,8 +242,6 @@ fn status_in_cell(definition: &StoredDefinition, cell: &CellStatus) -> api::Defi
 
 fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
     let collection = collection(request)?;
-    let may_discard = collection == "templates" && !request.method().is_safe();
-    QueryParameters::read(request, if may_discard { &["discard"] } else { &[] })?;
     let found = COLLECTIONS.into_iter().find(|(name, _)| *name == collection);
     found
         .map(|(_, kind)| kind)
@@ -310,12 +320,8 @@ async fn check_loss(
     if kind != DefinitionKind::Template {
         return Ok(());
     }
-    match QueryParameters::read(request, &["discard"])?.get("discard") {
-        Some("coverage") => return Ok(()),
-        Some(other) => {
-            return Err(HttpProblem::bad_request("bad-parameter", format!("discard must be coverage, not {other:?}")));
-        }
-        None => {}
+    if QueryParameters::of(request)?.choice("discard", &[("coverage", ())])?.is_some() {
+        return Ok(());
     }
 
     let stored = rest.cluster.automation().of_all_sites()?.definitions().await?;

@@ -34,7 +34,7 @@ routes! {
         idempotency: Refused("setting an edit policy (the request is safe to retry)"),
         openapi(
             tag = "automation", operation_id = "patchEditPolicy", summary = "Sets a site's edit policy: the desired properties that may be changed locally, on the site's gateways",
-            request_body(content = super::description::EditPolicyInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/EditPolicyInput"), content_type = "application/json"),
             responses(
                 (status = 200, description = "The policy", body = api::EditPolicy),
                 (status = 404, description = "Site not found"),
@@ -80,7 +80,6 @@ fn edit_body(record: &EditRecord) -> api::SiteEdit {
 }
 
 async fn policy(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let stored = rest.cluster.automation().edit_policy(&site_id(&request)?).await?;
     json(StatusCode::OK, &policy_body(stored))
 }
@@ -90,7 +89,6 @@ async fn patch_policy(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let change = PolicyChange::parse(&read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let body = policy_body(rest.cluster.automation().change_edit_policy(&site, change).await?);
@@ -99,7 +97,7 @@ async fn patch_policy(
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let only_overruled = QueryParameters::read(&request, &["overruled"])?.flag("overruled")?.unwrap_or(false);
+    let only_overruled = QueryParameters::of(&request)?.flag("overruled")?.unwrap_or(false);
     let edits = rest.cluster.automation().edits(&site_id(&request)?, only_overruled).await?;
     json(StatusCode::OK, &api::SiteEdits { items: edits.iter().map(edit_body).collect() })
 }

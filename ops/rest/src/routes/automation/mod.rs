@@ -8,10 +8,8 @@ mod calls;
 mod config_test;
 mod coverage;
 pub(crate) mod definitions;
-mod description;
 pub(crate) mod edits;
 mod mutes;
-mod people_description;
 mod readings;
 pub(crate) mod reminders;
 mod report;
@@ -23,6 +21,10 @@ mod templates;
 mod vocabulary;
 mod warnings;
 
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::ParameterIn;
+
+use crate::openapi::description::text_parameter;
 use crate::route::Route;
 
 /// The routes of this module.
@@ -48,9 +50,21 @@ pub(crate) fn routes() -> Vec<Route> {
     named
         .into_iter()
         .flatten()
-        .map(description::with_name_parameter)
+        .map(with_name_parameter)
         .chain(alarms::routes())
         .chain(alarm_page::routes())
         .chain(alarm_test::routes())
         .collect()
+}
+
+/// Adds the OpenAPI description of the path parameter `name`, if the route's path has that parameter.
+fn with_name_parameter(mut route: Route) -> Route {
+    if route.path.contains("{name}") {
+        route.extensions.push(|operation| {
+            let what = "The name of the definition, reminder, message or call";
+            let name = text_parameter("name", ParameterIn::Path, what, (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"));
+            operation.parameters.get_or_insert_default().push(RefOr::T(name));
+        });
+    }
+    route
 }

@@ -10,12 +10,10 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_notification::{Mute, NewMute};
 
-use super::people_description::MuteInput;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{collection, site_id, twin_id};
 use crate::route::{CellOf, Route, SiteTokens, routes};
 use crate::routes::twins::documents::document_of;
@@ -37,7 +35,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "mute{Owner}", summary = "Holds back the notifications of a {owner}'s alarms for a time",
             description = "Alarms are still recorded, and those that are open at the end are notified then. Replaces the present mute.",
-            request_body(content = MuteInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/MuteInput"), content_type = "application/json"),
             responses(
                 (status = 200, description = "The mute", body = api::Mute),
                 (status = 404, description = "{Owner} not found"),
@@ -67,7 +65,6 @@ pub(super) fn mute_body(mute: Mute, time: impl Fn(WallTime) -> String) -> api::M
 
 /// Returns the owner of the mute that the path names: a site, or a twin together with its site.
 async fn owner(request: &HttpRequest, rest: &RestState) -> Result<(SiteId, Option<TwinId>), HttpProblem> {
-    QueryParameters::read(request, &[])?;
     if collection(request)? == "sites" {
         return Ok((rest.cluster.site(&site_id(request)?).await?.id, None));
     }

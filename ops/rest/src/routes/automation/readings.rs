@@ -12,13 +12,13 @@ use crate::RestState;
 use crate::request::body::read_bytes;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{definition_name, twin_id};
 use crate::route::routes;
 
 routes! {
     POST "/templates/{name}/messages" => post_messages {
         scope: Report, cell: ThisNode, site_tokens: ClusterAccess, idempotency: Ignored,
+        traits: [IgnoresQuery],
         openapi(
             tag = "automation", operation_id = "postMessages", summary = "Takes devices' messages, such as LoRaWAN uplinks, by a template's `messages`",
             description = "The token has the scope `report` or `operate`, and may also be the password of Basic authentication. The query is ignored. A message that is unknown or unreadable does not fail the request. At most 1 MiB and 256 messages.",
@@ -70,13 +70,11 @@ async fn post_messages(
 }
 
 async fn problems(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let problems = rest.cluster.cell()?.feature::<Ingest>().problems(&definition_name(&request)?).await?;
     json(StatusCode::OK, &api::MessageProblems { items: problems.into_iter().map(problem_body).collect() })
 }
 
 async fn mapping(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let view = rest.cluster.automation().mapping(&twin).await?;
     let problem = |(at, reason)| api::MessageProblem { at: rfc3339(at), device_id: Some(twin.to_string()), reason };

@@ -14,7 +14,6 @@ use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::{json, json_value};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{twin_id, twin_item_name};
 use crate::route::routes;
 
@@ -40,7 +39,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "putReminder",
             summary = "Creates or replaces a reminder: a persistent timer on a twin", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
-            request_body(content = super::description::ReminderInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/ReminderInput"), content_type = "application/json"),
             responses(
                 (status = 200, description = "The reminder was replaced, and its timer restarts now", body = api::Reminder),
                 (status = 201, description = "Created", body = api::Reminder),
@@ -72,13 +71,11 @@ fn not_found(name: &DefinitionName) -> HttpProblem {
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let reminders = rest.cluster.automation().reminders(&twin_id(&request)?).await?;
     json(StatusCode::OK, &api::Reminders { items: reminders.iter().map(reminder_body).collect() })
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let name = twin_item_name(&request)?;
     let reminders = rest.cluster.automation().reminders(&twin).await?;
@@ -87,7 +84,6 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let name = twin_item_name(&request)?;
     let reminder = NewReminder::parse(name, &read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
@@ -96,7 +92,6 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "deleting a reminder").await?;
     let twin = twin_id(&request)?;
     let name = twin_item_name(&request)?;

@@ -268,14 +268,13 @@ fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: &'a [String]
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     rest.cluster.site(&site_id(&request)?).await?;
     let items = rest.cluster.automation().report_series()?.iter().map(ToString::to_string).collect();
     json(StatusCode::OK, &ReportNames { items })
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["from", "to", "gap", "format"])?;
+    let query = QueryParameters::of(&request)?;
     let invalid = |detail| HttpProblem::bad_request("bad-parameter", detail);
     let is_csv = match query.get("format") {
         None | Some("json") => false,

@@ -11,7 +11,6 @@ use super::definitions::read_definition;
 use crate::RestState;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::definition_name;
 use crate::route::routes;
 
@@ -22,7 +21,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "testRule",
             summary = "Shows what a rule would do now, without storing it",
-            request_body(content = super::description::RuleInput, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/RuleInput"), content_type = "application/json"),
             responses((status = 200, description = "The counts", body = RuleTestBody<'_>)),
         )
     }
@@ -57,7 +56,6 @@ pub(crate) struct RuleTestBody<'a> {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let name = definition_name(&request)?;
     let rule = read_definition(&request, payload).await?;
     let preview = rest.cluster.automation().of_all_sites()?.preview_rule(&name, rule).await?;

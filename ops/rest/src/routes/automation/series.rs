@@ -108,7 +108,7 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
 }
 
 fn range(request: &HttpRequest) -> Result<SeriesRange, HttpProblem> {
-    let parameters = QueryParameters::read(request, &["from", "to", "step"])?;
+    let parameters = QueryParameters::of(request)?;
     let invalid = |name: &str, text: &str, expected: &str| {
         HttpProblem::bad_request("bad-parameter", format!("{name} is {text:?}; expected {expected}"))
     };

@@ -12,7 +12,6 @@ use crate::RestState;
 use crate::request::body::bodiless;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::definition_name;
 use crate::route::routes;
 
@@ -46,7 +45,6 @@ routes! {
 }
 
 async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<DefinitionName, HttpProblem> {
-    QueryParameters::read(request, &[])?;
     bodiless(payload, "testing or resuming a sink").await?;
     definition_name(request)
 }
@@ -67,8 +65,7 @@ async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     if exists { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(DefinitionKind::Sink, &name)) }
 }
 
-async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn hosts(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let mut hosts: Vec<String> =
         rest.cluster.automation().settings()?.sink_hosts.iter().map(ToString::to_string).collect();
     hosts.sort_unstable();

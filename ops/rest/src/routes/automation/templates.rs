@@ -12,7 +12,6 @@ use twin_core::value::Value;
 use crate::RestState;
 use crate::request::document::{json, json_value};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{site_id, twin_id};
 use crate::route::routes;
 
@@ -43,7 +42,6 @@ routes! {
 }
 
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let CommandAnswer::Document { document, .. } = rest.cluster.call(&twin_id(&request)?, TwinCommand::Read, 0).await?
     else {
         return Err(HttpProblem::internal("internal error: reading a twin returned no document"));
@@ -60,7 +58,6 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 }
 
 async fn kinds(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = rest.cluster.site(&site_id(&request)?).await?.id;
     let items =
         rest.cluster.automation().definitions_for(&site)?.device_kinds(&site).into_iter().map(|kind| api::DeviceKind {
@@ -73,7 +70,6 @@ async fn kinds(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespon
 }
 
 async fn unknown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = rest.cluster.site(&site_id(&request)?).await?.id;
     let items = rest.cluster.automation().unknown_devices(&site)?.into_iter().map(|device| api::UnknownDevice {
         device_id: device.twin.to_string(),

@@ -105,7 +105,7 @@ pub(super) fn language(query: &QueryParameters) -> Language {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "language"])?;
+    let query = QueryParameters::of(&request)?;
     let language = language(&query).code();
 
     let automation = rest.cluster.automation();

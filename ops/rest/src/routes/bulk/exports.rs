@@ -63,37 +63,11 @@ routes! {
                 ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
             ),
             responses(
-                (status = 200, description = "NDJSON: one JSON object per line", body = ExportLine<'_>, content_type = "application/x-ndjson"),
+                (status = 200, description = "NDJSON: one JSON object per line", body = ref("#/components/schemas/ExportLine"), content_type = "application/x-ndjson"),
                 (status = 404, description = "Site not found"),
             ),
         )
     }
-}
-
-/// A twin in an export, in the form that `POST /api/v1/imports` accepts.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "documents what is written by hand")]
-pub(crate) struct ExportedTwin {
-    /// The twin's id.
-    id: String,
-    /// The twin's site.
-    site: String,
-    /// The twin's version, as its document shows it.
-    version: u64,
-    /// The twin's etag, as its document shows it.
-    etag: String,
-    /// The tags.
-    #[schema(value_type = Object)]
-    tags: (),
-    /// The desired properties, without metadata.
-    #[schema(value_type = Object)]
-    desired: (),
-    /// The reported properties, without metadata.
-    #[schema(value_type = Object)]
-    reported: (),
-    /// The twin's history up to this version, oldest first. Present only with `history=true`.
-    #[schema(value_type = Option<Vec<EntryBody<'_>>>)]
-    history: (),
 }
 
 /// The last line of a complete export.
@@ -126,18 +100,8 @@ impl<'a> ExportBroken<'a> {
     }
 }
 
-/// A line of an export.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "documents what the lines are")]
-#[serde(untagged)]
-pub(crate) enum ExportLine<'a> {
-    Twin(ExportedTwin),
-    End(ExportEnd),
-    Broken(ExportBroken<'a>),
-}
-
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "prefix", "where", "history", "cursor", CONSISTENCY])?;
+    let query = QueryParameters::of(&request)?;
     let with_history = query.flag("history")?.unwrap_or(false);
     let copy = StaleReadSource::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;

@@ -7,15 +7,16 @@ use twin_api::changes as api;
 use twin_changes::{ChangeError, ChangeView};
 use twin_core::ids::ChangeId;
 
-use super::plan::{self, PlanBody};
+use super::plan;
 use super::view::{brief_body, change_body, prefetch_body, with_counts};
 use crate::RestState;
 use crate::limits::CHANGE_WAVES_MAX;
-use crate::request::body::{AcceptedContentType, bodiless, read_json};
+use crate::request::body::bodiless;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::auth::admitted;
 use crate::routing::guard::audit_detail;
@@ -37,7 +38,7 @@ routes! {
             tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
             description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
                            once for each twin. Retrying the request changes nothing, and returns the current progress.",
-            request_body(content = PlanBody, content_type = "application/json"),
+            request_body(content = api::ChangeInput, content_type = "application/json"),
             responses(
                 (status = 200, description = "The change had already been started", body = api::Change),
                 (status = 201, description = "Started", body = api::Change),
@@ -152,8 +153,7 @@ impl From<ChangeError> for HttpProblem {
     }
 }
 
-async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let changes = rest.cluster.changes()?.list().await?;
     let counts = rest.cluster.changes()?.recent_counts(&changes).await;
     let changes = changes
@@ -165,8 +165,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    let (id, plan) = plan::read(read_body(&request, payload).await?)?;
     audit_detail(&request, format!("change {id}"));
     let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
@@ -174,15 +173,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["by"])?;
-    let by_site = match query.get("by") {
-        None => false,
-        Some("site") => true,
-        Some(other) => {
-            let detail = format!("query parameter \"by\" must be `site`, not {other:?}");
-            return Err(HttpProblem::bad_request("bad-parameter", detail));
-        }
-    };
+    let by_site = QueryParameters::of(&request)?.choice("by", &[("site", ())])?.is_some();
     let id = change_id(&request)?;
     let change = rest.cluster.changes()?.get(&id).await?;
     let counts = rest.cluster.changes()?.counts(&id).await?;
@@ -194,9 +185,8 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     json(StatusCode::OK, &body)
 }
 
-/// Returns the change id of a request, and checks that the request has no query parameters and no body.
+/// Returns the change id of a request, and checks that the request has no body.
 async fn change_id_of_action(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
-    QueryParameters::read(request, &[])?;
     let id = change_id(request)?;
     bodiless(payload, "this request").await?;
     Ok(id)
@@ -217,7 +207,7 @@ async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 }
 
 async fn approve(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let wave = QueryParameters::read(&request, &["wave"])?.number("wave", 1..=CHANGE_WAVES_MAX as u64)?;
+    let wave = QueryParameters::of(&request)?.number("wave", 1..=CHANGE_WAVES_MAX as u64)?;
     let id = change_id(&request)?;
     bodiless(payload, "this request").await?;
     shown(rest.cluster.changes()?.approve(&id, wave.map(|wave| wave as u32 - 1)).await)

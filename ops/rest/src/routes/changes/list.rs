@@ -7,14 +7,11 @@ use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use twin_api::changes as api;
 use twin_changes::{ChangeList, ListFault, ListedTwin};
-use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use super::view::change_body;
 use crate::RestState;
 use crate::limits::{BODY_TIMEOUT, CHANGE_FAULTS_SHOWN_MAX, CHANGE_LINE_BYTES_MAX, CHANGE_LINES_AT_ONCE};
-use crate::openapi::section_schema::SectionInput;
-use crate::request::body::{AcceptedContentType, check_content_type, without_reserved};
+use crate::request::body::{AcceptedContentType, check_content_type};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -40,28 +37,13 @@ routes! {
                 ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
                 ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
             ),
-            request_body(content = LineBody, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
+            request_body(content = ref("#/components/schemas/ChangeListItem"), content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
             responses(
                 (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = api::ChangeListed), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
             ),
         )
     }
-}
-
-/// A line of a change's twin list: one twin and its patches.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = ChangeListItem)]
-pub(crate) struct LineBody {
-    /// The twin's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
-    id: String,
-    /// Merge patch of `desired`.
-    desired: Option<SectionInput>,
-    /// Merge patch of `tags`.
-    tags: Option<SectionInput>,
 }
 
 /// The errors in an uploaded list. All are counted, but only the first `CHANGE_FAULTS_SHOWN_MAX` are kept.
@@ -81,7 +63,7 @@ impl ListFaults {
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let begins = QueryParameters::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
+    let begins = QueryParameters::of(&request)?.flag("begin")?.unwrap_or(true);
     check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
 
@@ -155,14 +137,7 @@ fn take_line(
 fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
     let (twin, mut given) = of_twin(parse(bytes)?, &["id", "desired", "tags"], "a line")?;
     let bad = |problem| BadItem { id: Some(twin.as_str().into()), problem };
-    let mut section = |member: &str| match given.remove(member) {
-        None | Some(Value::Null) => Ok(None),
-        Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
-        Some(_) => {
-            let detail = format!("{member} must be a JSON object (a merge patch)");
-            Err(bad(HttpProblem::rule("not-an-object", format!("/{member}"), detail)))
-        }
-    };
+    let mut section = |member: &str| super::plan::section(member, given.remove(member)).map_err(bad);
     let tags = section("tags")?;
     let desired = section("desired")?;
     if tags.is_none() && desired.is_none() {

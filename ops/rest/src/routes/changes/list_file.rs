@@ -26,6 +26,7 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
+use crate::request::typed::decode_member;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -73,24 +74,23 @@ const MEDIA_TYPES: [&str; 5] = [
     "text/tab-separated-values",
     "text/plain",
 ];
-const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMarker"];
 
 /// Options that override how a list file is parsed.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
-#[expect(dead_code, reason = "documents parameters that are read by hand")]
 struct ListParameters {
     /// `HEADER=SETTING`: how to read the column with this header. Repeat the parameter for each setting. A setting is
     /// `id`, `site`, `ignore`, `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first`,
     /// `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
-    column: Option<Vec<String>>,
+    #[param(value_type = Option<Vec<String>>)]
+    column: Vec<String>,
     /// The sheet to read from an xlsx file.
     sheet: Option<String>,
     /// The encoding of a CSV file, such as `windows-1250`.
     encoding: Option<String>,
     /// The decimal mark for columns in which it is ambiguous.
-    #[param(pattern = "^(point|comma)?$")]
-    decimal: Option<String>,
+    #[param(value_type = Option<String>, pattern = "^(point|comma)?$")]
+    decimal: Option<DecimalSeparator>,
     /// The text that, in a table cell, marks a property for removal.
     remove_marker: Option<String>,
 }
@@ -140,9 +140,9 @@ fn column_body(column: &ColumnReading) -> api::ListColumn {
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
+    let query = QueryParameters::with_repeatable(&request, "column")?;
     let begins = query.flag("begin")?.unwrap_or(true);
-    let options = options(&query)?;
+    let options = ListParameters::of(&query)?;
     let id = change_id(&request)?;
     let (file, _permit) = read_file(&request, payload, &rest, options).await?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;
@@ -160,10 +160,11 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 }
 
 async fn preview(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["waves"]].concat(), "column")?;
+    let query = QueryParameters::with_repeatable(&request, "column")?;
     let waves = query.get("waves").map(|waves| twin_core::json::parse(waves.as_bytes(), "waves"));
-    let waves = plan::waves(waves.transpose().map_err(|error| malformed(&error))?)?;
-    let (file, _permit) = read_file(&request, payload, &rest, options(&query)?).await?;
+    let waves = waves.transpose().map_err(|error| malformed(&error))?;
+    let waves = plan::waves(waves.map(|waves| decode_member("waves", &waves)).transpose()?)?;
+    let (file, _permit) = read_file(&request, payload, &rest, ListParameters::of(&query)?).await?;
     let (report, preview) = match file {
         Ok(file) => rest.cluster.changes()?.preview_list(file).await?,
         Err(problem) => (problem.into(), ChangePreview::default()),
@@ -172,27 +173,18 @@ async fn preview(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: report_body(&report) })
 }
 
-fn options(query: &QueryParameters) -> Result<ListOptions, HttpProblem> {
-    let decimal = match query.get("decimal") {
-        None => None,
-        Some("point") => Some(DecimalSeparator::Point),
-        Some("comma") => Some(DecimalSeparator::Comma),
-        Some(other) => {
-            return Err(HttpProblem::bad_request(
-                "bad-parameter",
-                format!("query parameter \"decimal\" must be point or comma, not {other:?}"),
-            ));
-        }
-    };
-    let text = |name| query.get(name).map(str::to_owned);
-    let columns = query.all("column").map(str::to_owned).collect();
-    Ok(ListOptions {
-        columns,
-        sheet: text("sheet"),
-        encoding: text("encoding"),
-        decimal,
-        remove_marker: text("removeMarker"),
-    })
+impl ListParameters {
+    fn of(query: &QueryParameters) -> Result<Self, HttpProblem> {
+        let text = |name| query.get(name).map(str::to_owned);
+        Ok(Self {
+            column: query.all("column").map(str::to_owned).collect(),
+            sheet: text("sheet"),
+            encoding: text("encoding"),
+            decimal: query
+                .choice("decimal", &[("point", DecimalSeparator::Point), ("comma", DecimalSeparator::Comma)])?,
+            remove_marker: text("removeMarker"),
+        })
+    }
 }
 
 /// Receives and parses a list file. The returned permit counts the file against the node's limit on lists in memory.
@@ -200,7 +192,7 @@ async fn read_file(
     request: &HttpRequest,
     mut payload: Payload,
     rest: &RestState,
-    options: ListOptions,
+    ListParameters { column, sheet, encoding, decimal, remove_marker }: ListParameters,
 ) -> Result<(Result<PriceList, ListProblem>, OwnedSemaphorePermit), HttpProblem> {
     let media_type = request.content_type().to_ascii_lowercase();
     let is_encoded = request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
@@ -240,6 +232,7 @@ async fn read_file(
     };
     let bytes = timeout(LIST_FILE_TIMEOUT, receive).await.map_err(timed_out)??;
 
+    let options = ListOptions { columns: column, sheet, encoding, decimal, remove_marker };
     let file = tokio::select! {
         file = UnpackedFile::unpack(bytes, &options, &rest.workbook_reader) => file,
         () = has_gone(request) => return Err(client_left()),

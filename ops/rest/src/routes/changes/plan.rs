@@ -1,172 +1,31 @@
-//! Parses the request body that starts a bulk change.
+//! Checks the request body that starts a bulk change.
 
+use twin_api::changes as api;
 use twin_changes::limits::CHANGE_SETTLE_DEFAULT;
 use twin_changes::{ChangePlan, ChangeTargets, RolloutOptions, RolloutWave, WaveAdvanceRule};
 use twin_core::duration_text;
 use twin_core::ids::{ChangeId, SiteId};
-use twin_core::path::Path;
 use twin_core::time_text::parse_time;
-use twin_core::value::{Members, Number, Value};
+use twin_core::value::Value;
 use twin_query::ParsedQuery;
-use utoipa::ToSchema;
 
 use super::method;
 use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
-use crate::openapi::section_schema::SectionInput;
-use crate::request::body::{members, members_at, without_reserved};
+use crate::request::body::without_reserved;
 use crate::request::problem::HttpProblem;
+use crate::request::typed::in_range;
 use crate::routes::twins::queries::bad_query_problem;
 
-/// A change of many twins.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = ChangeInput)]
-pub(crate) struct PlanBody {
-    /// A name for the change, which also makes retries safe: the same change with the same id is started only once.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$", example = "prices-1223")]
-    id: String,
-    /// A query condition (see docs/queries.md). The change applies to the twins that match it when the change starts.
-    #[schema(min_length = 1, max_length = 8000, example = "tags.sku = '4711'")]
-    r#where: Option<String>,
-    /// Instead of `where`: `true` means that the twins are uploaded with `PUT /api/v1/changes/{id}/twins`, each with
-    /// its own values.
-    list: Option<bool>,
-    /// Merge patch of `desired`.
-    desired: Option<SectionInput>,
-    /// Merge patch of `tags`.
-    tags: Option<SectionInput>,
-    /// Instead of `desired` and `tags`: a method to call on each device, at most once. Not allowed with `list` or
-    /// `settle`.
-    method: Option<twin_api::changes::ChangeMethod>,
-    /// The earliest start time, by the node's clock.
-    #[schema(format = DateTime)]
-    start_at: Option<String>,
-    /// The waves, in rollout order; the last must be `{"percent": 100}`. By default all twins are changed at once.
-    #[schema(max_items = 16)]
-    waves: Option<Vec<WaveBody>>,
-    /// The condition for starting the next wave, checked once all devices have responded or `settle` has elapsed. If
-    /// omitted, the next wave always starts at that point.
-    next: Option<NextBody>,
-    /// The condition that pauses the change, checked continuously.
-    halt: Option<HaltBody>,
-    /// Number of devices in a wave that must respond before `next` and `halt` are evaluated (all devices, in a smaller
-    /// wave); 1 by default.
-    #[schema(minimum = 1, maximum = 10_000_000)]
-    at_least: Option<u64>,
-    /// How long the devices of a wave have to respond, as an ISO 8601 duration; 30 minutes by default, 30 days at most.
-    #[schema(
-        example = "PT30M",
-        max_length = 32,
-        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
-    )]
-    settle: Option<String>,
-    /// The soak time: how long to wait after a wave has passed before checking `next` and `halt` again. An ISO 8601
-    /// duration of at most 30 days; none by default. Needs at least two waves.
-    #[schema(
-        example = "PT10M",
-        max_length = 32,
-        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
-    )]
-    soak: Option<String>,
-    /// Pauses before each wave after the first, until `POST /api/v1/changes/{id}/approve`. Needs at least two waves.
-    approve: Option<bool>,
-    /// Prefetches the uploaded content that `desired` references to each wave's gateways before the wave's twins are
-    /// patched. The value is the longest wait for the downloads, as an ISO 8601 duration of at most 30 days.
-    #[schema(
-        example = "PT6H",
-        max_length = 32,
-        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
-    )]
-    prefetch: Option<String>,
-    /// A query condition. A patched twin counts as applied only while it matches the condition.
-    #[schema(min_length = 1, max_length = 8000, example = "properties.reported.version = '2.1'")]
-    applied_if: Option<String>,
-    /// A query condition. A patched twin counts as rejected while it matches the condition.
-    #[schema(min_length = 1, max_length = 8000, example = "properties.reported.selfTest.passed = false")]
-    failed_if: Option<String>,
-}
-
-/// A wave: whole sites that are changed together. Specify either `sites` or `percent`.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "as above")]
-#[serde(deny_unknown_fields)]
-#[schema(as = ChangeWave)]
-pub(crate) struct WaveBody {
-    /// The ids of the wave's sites.
-    #[schema(min_items = 1, max_items = 1000)]
-    sites: Option<Vec<String>>,
-    /// Adds sites until this wave and the earlier ones cover this percentage of all twins.
-    #[schema(minimum = 0.01, maximum = 100)]
-    percent: Option<f64>,
-}
-
-/// The condition for starting the next wave.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "as above")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = ChangeNext)]
-pub(crate) struct NextBody {
-    /// Percentage of devices that must have applied the change. Offline devices that have not responded do not count.
-    #[schema(minimum = 0.01, maximum = 100)]
-    applied_percent: f64,
-}
-
-/// The condition for pausing a change.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "as above")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = ChangeHalt)]
-pub(crate) struct HaltBody {
-    /// The change pauses if more than this percentage of the responding devices reject it.
-    #[schema(minimum = 0, maximum = 100)]
-    rejected_percent: f64,
-}
-
-const MEMBERS: [&str; 17] = [
-    "id",
-    "where",
-    "list",
-    "desired",
-    "tags",
-    "method",
-    "startAt",
-    "waves",
-    "next",
-    "halt",
-    "atLeast",
-    "settle",
-    "soak",
-    "approve",
-    "prefetch",
-    "appliedIf",
-    "failedIf",
-];
-
-/// Parses a request body into a change's id and plan. Null members count as absent.
-pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
-    let mut given = members(body, &MEMBERS, "a change")?;
-    given.retain(|_, value| *value != Value::Null);
-    let id = match given.remove("id") {
-        Some(Value::String(id)) => {
-            ChangeId::new(&id).map_err(|error| HttpProblem::rule("id", "/id", error.to_string()))?
-        }
-        _ => {
-            return Err(HttpProblem::rule(
-                "missing-member",
-                "/id",
-                "id is required and must be a string, such as \"prices-1223\"",
-            ));
-        }
-    };
-
-    let targets = targets(&mut given)?;
-    let tags = section(&mut given, "tags")?;
-    let desired = section(&mut given, "desired")?;
-    let method = given.remove("method").map(method::read).transpose()?;
+/// Converts a request body to a change's id and plan.
+pub(super) fn read(given: api::ChangeInput<Value>) -> Result<(ChangeId, ChangePlan), HttpProblem> {
+    let id = ChangeId::new(&given.id).map_err(|error| HttpProblem::rule("id", "/id", error.to_string()))?;
+    let targets = targets(condition("where", given.r#where)?, given.list == Some(true))?;
+    let tags = section("tags", given.tags)?;
+    let desired = section("desired", given.desired)?;
+    let method = given.method.map(method::read).transpose()?;
 
     match (&targets, tags.is_none() && desired.is_none()) {
-        (ChangeTargets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
+        (ChangeTargets::Where(_), true) if method.is_some() && given.settle.is_none() => {}
         _ if method.is_some() => {
             let detail =
                 "a change that calls a method requires `where`, and cannot have `list`, `desired`, `tags` or `settle`";
@@ -189,36 +48,35 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
         }
     }
 
-    let start_at = match text(&mut given, "startAt", "a timestamp such as \"2026-12-24T00:00:00+01:00\"")? {
-        None => None,
-        Some(at) => Some(parse_time(&at).ok_or_else(|| {
-            HttpProblem::rule(
-                "time",
-                "/startAt",
-                format!("{at:?} is not an RFC 3339 timestamp such as \"2026-12-24T00:00:00+01:00\""),
-            )
-        })?),
+    let parse_start = |at: String| {
+        let detail = format!("{at:?} is not an RFC 3339 timestamp such as \"2026-12-24T00:00:00+01:00\"");
+        parse_time(&at).ok_or_else(|| HttpProblem::rule("time", "/startAt", detail))
     };
+    let start_at = given.start_at.map(parse_start).transpose()?;
 
-    let waves = waves(given.remove("waves"))?;
-    let next_applied = percent_of(&mut given, "next", "appliedPercent", 1)?;
-    let halt_rejected = percent_of(&mut given, "halt", "rejectedPercent", 0)?;
-    let at_least = match given.remove("atLeast") {
-        None => 1,
-        Some(Value::Number(Number::Integer(count))) if (1..=10_000_000).contains(&count) => count.cast_unsigned(),
-        Some(_) => {
-            return Err(HttpProblem::rule(
-                "bad-number",
-                "/atLeast",
-                "atLeast must be a number of devices from 1 to 10000000",
-            ));
-        }
-    };
+    let waves = waves(given.waves)?;
     let settle_default_ms = if method.is_some() { 0 } else { CHANGE_SETTLE_DEFAULT.as_millis() as u64 };
-    let settle_ms = duration_ms(&mut given, "settle")?.unwrap_or(settle_default_ms);
-    let rule = WaveAdvanceRule { next_applied, halt_rejected, at_least, settle_ms };
+    let rule = WaveAdvanceRule {
+        next_applied: given.next.map(|next| percent("/next/appliedPercent", next.applied_percent, 0.01)).transpose()?,
+        halt_rejected: given
+            .halt
+            .map(|halt| percent("/halt/rejectedPercent", halt.rejected_percent, 0.0))
+            .transpose()?,
+        at_least: in_range("atLeast", given.at_least, 1..=10_000_000)?.unwrap_or(1),
+        settle_ms: duration_ms("settle", given.settle)?.unwrap_or(settle_default_ms),
+    };
 
-    let options = options(&mut given, waves.len())?;
+    let options = RolloutOptions {
+        prefetch_ms: duration_ms("prefetch", given.prefetch)?,
+        applied_if: condition("appliedIf", given.applied_if)?,
+        failed_if: condition("failedIf", given.failed_if)?,
+        soak_ms: duration_ms("soak", given.soak)?.unwrap_or(0),
+        needs_approval: given.approve == Some(true),
+    };
+    if options.has_gates() && waves.len() < 2 {
+        let detail = "`soak` and `approve` hold a change between its waves, so they need at least two waves";
+        return Err(HttpProblem::rule("waves", if options.needs_approval { "/approve" } else { "/soak" }, detail));
+    }
     if method.is_some() && options.has_prefetch_or_conditions() {
         let detail = "a change that calls a method cannot have `prefetch`, `appliedIf` or `failedIf`";
         return Err(HttpProblem::rule("method", "/method", detail));
@@ -227,28 +85,8 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
     Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None, options }))
 }
 
-fn options(given: &mut Members, wave_count: usize) -> Result<RolloutOptions, HttpProblem> {
-    let needs_approval = match given.remove("approve") {
-        None => false,
-        Some(Value::Bool(approve)) => approve,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/approve", "approve must be true or false")),
-    };
-    let options = RolloutOptions {
-        prefetch_ms: duration_ms(given, "prefetch")?,
-        applied_if: condition(given, "appliedIf")?,
-        failed_if: condition(given, "failedIf")?,
-        soak_ms: duration_ms(given, "soak")?.unwrap_or(0),
-        needs_approval,
-    };
-    if options.has_gates() && wave_count < 2 {
-        let detail = "`soak` and `approve` hold a change between its waves, so they need at least two waves";
-        return Err(HttpProblem::rule("waves", if needs_approval { "/approve" } else { "/soak" }, detail));
-    }
-    Ok(options)
-}
-
-fn duration_ms(given: &mut Members, member: &str) -> Result<Option<u64>, HttpProblem> {
-    let Some(duration) = text(given, member, "an ISO 8601 duration such as \"PT30M\"")? else { return Ok(None) };
+fn duration_ms(member: &str, given: Option<String>) -> Result<Option<u64>, HttpProblem> {
+    let Some(duration) = given else { return Ok(None) };
     let most = CHANGE_SETTLE_MAX.as_millis() as u64;
     duration_text::parse(&duration).filter(|ms| *ms <= most).map(Some).ok_or_else(|| {
         let detail = format!(
@@ -258,10 +96,8 @@ fn duration_ms(given: &mut Members, member: &str) -> Result<Option<u64>, HttpPro
     })
 }
 
-fn condition(given: &mut Members, member: &str) -> Result<Option<String>, HttpProblem> {
-    let Some(condition) = text(given, member, "a string (the condition that selects the twins)")? else {
-        return Ok(None);
-    };
+fn condition(member: &str, given: Option<String>) -> Result<Option<String>, HttpProblem> {
+    let Some(condition) = given else { return Ok(None) };
     let pointer = format!("/{member}");
     if condition.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
         let detail = format!("`{member}` exceeds the limit of {CHANGE_WHERE_CHARACTERS_MAX} characters");
@@ -271,10 +107,10 @@ fn condition(given: &mut Members, member: &str) -> Result<Option<String>, HttpPr
     Ok(Some(condition))
 }
 
-fn targets(given: &mut Members) -> Result<ChangeTargets, HttpProblem> {
-    match (condition(given, "where")?, given.remove("list")) {
-        (Some(condition), None | Some(Value::Bool(false))) => Ok(ChangeTargets::Where(condition)),
-        (None, Some(Value::Bool(true))) => Ok(ChangeTargets::List),
+fn targets(condition: Option<String>, is_list: bool) -> Result<ChangeTargets, HttpProblem> {
+    match (condition, is_list) {
+        (Some(condition), false) => Ok(ChangeTargets::Where(condition)),
+        (None, true) => Ok(ChangeTargets::List),
         _ => {
             let detail = "select the twins either with `where`, such as \"tags.sku = '4711'\", or by setting `list` to true and uploading \
                 a list";
@@ -283,17 +119,10 @@ fn targets(given: &mut Members) -> Result<ChangeTargets, HttpProblem> {
     }
 }
 
-fn text(given: &mut Members, member: &str, what: &str) -> Result<Option<String>, HttpProblem> {
-    match given.remove(member) {
-        None => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.into())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be {what}"))),
-    }
-}
-
-fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProblem> {
-    match given.remove(member) {
-        None => Ok(None),
+/// Checks the merge patch in the member `desired` or `tags`.
+pub(super) fn section(member: &str, given: Option<Value>) -> Result<Option<Value>, HttpProblem> {
+    match given {
+        None | Some(Value::Null) => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
             let detail = format!("{member} must be a JSON object (a merge patch)");
@@ -302,44 +131,27 @@ fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProbl
     }
 }
 
-pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
+pub(super) fn waves(given: Option<Vec<api::ChangeWave>>) -> Result<Vec<RolloutWave>, HttpProblem> {
     let wrong = |pointer: String, detail: &str| HttpProblem::rule("waves", pointer, detail);
     let shape = "a wave must have the form {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
-    let waves = match given {
-        None => return Ok(Vec::new()),
-        Some(Value::Array(waves)) if (1..=CHANGE_WAVES_MAX).contains(&waves.len()) => waves,
-        Some(_) => {
-            let detail = format!("waves must be an array of 1 to {CHANGE_WAVES_MAX} waves; {shape}");
-            return Err(wrong("/waves".into(), &detail).with_limit(CHANGE_WAVES_MAX as u64));
-        }
-    };
-
-    let mut read = Vec::with_capacity(waves.len());
-    for (at, wave) in waves.into_iter().enumerate() {
-        let place = Path::from_keys(["waves".to_owned(), at.to_string()]);
-        let mut wave = members_at(&place, wave, &["sites", "percent"], "a wave")?;
-        read.push(match (wave.remove("sites"), wave.remove("percent")) {
-            (None, Some(part)) => RolloutWave::Percent(
-                percent(&part, 1)
-                    .ok_or_else(|| wrong(format!("{place}/percent"), "percent must be above 0 and at most 100"))?,
-            ),
-            (Some(Value::Array(sites)), None) if (1..=CHANGE_WAVE_SITES_MAX).contains(&sites.len()) => {
-                let site = |site: Value| match site {
-                    Value::String(site) => {
-                        SiteId::new(&site).map_err(|error| wrong(format!("{place}/sites"), &error.to_string()))
-                    }
-                    _ => Err(wrong(format!("{place}/sites"), "sites must contain only strings (site ids)")),
-                };
-                RolloutWave::Sites(sites.into_iter().map(site).collect::<Result<_, _>>()?)
-            }
-            _ => {
-                return Err(wrong(
-                    place.to_string(),
-                    &format!("{shape}; `sites` must list 1 to {CHANGE_WAVE_SITES_MAX} sites"),
-                ));
-            }
-        });
+    let Some(waves) = given else { return Ok(Vec::new()) };
+    if !(1..=CHANGE_WAVES_MAX).contains(&waves.len()) {
+        let detail = format!("waves must be an array of 1 to {CHANGE_WAVES_MAX} waves; {shape}");
+        return Err(wrong("/waves".into(), &detail).with_limit(CHANGE_WAVES_MAX as u64));
     }
+
+    let wave = |(at, wave): (usize, api::ChangeWave)| match (wave.sites, wave.percent) {
+        (None, Some(part)) => percent(&format!("/waves/{at}/percent"), part, 0.01).map(RolloutWave::Percent),
+        (Some(sites), None) if (1..=CHANGE_WAVE_SITES_MAX).contains(&sites.len()) => {
+            let sites = sites.iter().map(|site| SiteId::new(site)).collect::<Result<_, _>>();
+            sites.map(RolloutWave::Sites).map_err(|error| wrong(format!("/waves/{at}/sites"), &error.to_string()))
+        }
+        _ => Err(wrong(
+            format!("/waves/{at}"),
+            &format!("{shape}; `sites` must list 1 to {CHANGE_WAVE_SITES_MAX} sites"),
+        )),
+    };
+    let read = waves.into_iter().enumerate().map(wave).collect::<Result<Vec<_>, _>>()?;
 
     if read.last() != Some(&RolloutWave::Percent(10_000)) {
         let detail = "the last wave must be {\"percent\": 100}, which covers all remaining twins; to change only some sites, select them in `where`";
@@ -348,24 +160,13 @@ pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProble
     Ok(read)
 }
 
-/// Removes `member` from `given`, and parses it as an object with a single percentage member named `inner`. Returns the
-/// percentage in hundredths of a percent. `least` is the minimum, in the same unit.
-fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, HttpProblem> {
-    let Some(value) = given.remove(member) else { return Ok(None) };
-    let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;
-    let part = of_rule.remove(inner).and_then(|part| percent(&part, least));
-    part.map(Some).ok_or_else(|| {
-        HttpProblem::rule(
-            "bad-number",
-            format!("/{member}/{inner}"),
-            format!("{inner} must be a percentage of at most 100"),
-        )
-    })
-}
-
-fn percent(value: &Value, least: u32) -> Option<u32> {
-    let number = value.as_f64()?;
-    (f64::from(least) / 100.0..=100.0).contains(&number).then_some((number * 100.0).round() as u32)
+/// Converts a percentage to hundredths of a percent.
+fn percent(pointer: &str, given: f64, least: f64) -> Result<u32, HttpProblem> {
+    if !(least..=100.0).contains(&given) {
+        let name = pointer.rsplit('/').next().unwrap_or_default();
+        return Err(HttpProblem::rule("out-of-range", pointer, format!("{name} must be from {least} to 100")));
+    }
+    Ok((given * 100.0).round() as u32)
 }
 
 #[cfg(test)]
@@ -374,11 +175,8 @@ mod tests {
     use twin_core::json::parse;
 
     fn plan(text: &str) -> Result<ChangePlan, String> {
-        read(parse(text.as_bytes(), "test").unwrap()).map(|(_, plan)| plan).map_err(|problem| {
-            let body = problem.response().into_body();
-            let bytes = actix_web::body::MessageBody::try_into_bytes(body).ok().unwrap();
-            serde_json::from_slice::<serde_json::Value>(&bytes).unwrap()["pointer"].as_str().unwrap_or("").to_owned()
-        })
+        let read = crate::request::typed::decode(&parse(text.as_bytes(), "test").unwrap()).and_then(read);
+        read.map(|(_, plan)| plan).map_err(|problem| problem.pointer().unwrap_or_default().to_owned())
     }
 
     #[test]

@@ -11,12 +11,12 @@ use twin_core::ids::TwinId;
 use twin_query::text_order_warning;
 use utoipa::ToSchema;
 
-use super::plan::{self, PlanBody};
+use super::plan;
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routes::twins::history::DiffBody;
 
@@ -28,7 +28,7 @@ routes! {
             tag = "changes", operation_id = "previewChange",
             summary = "Previews a bulk change that selects its twins by a condition (dry run)",
             params(("values" = Option<String>, Query, description = "`false`: only count the selected twins of each rollout wave, which is faster", pattern = "^(true|false)?$")),
-            request_body(content = PlanBody, content_type = "application/json"),
+            request_body(content = api::ChangeInput, content_type = "application/json"),
             responses((status = 200, description = "The preview", body = PreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
         )
     }
@@ -86,8 +86,8 @@ struct ExampleBody<'a> {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let with_values = QueryParameters::read(&request, &["values"])?.flag("values")?.unwrap_or(true);
-    let (_, mut plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    let with_values = QueryParameters::of(&request)?.flag("values")?.unwrap_or(true);
+    let (_, mut plan) = plan::read(read_body(&request, payload).await?)?;
     if !with_values {
         (plan.tags, plan.desired) = (None, None);
     }

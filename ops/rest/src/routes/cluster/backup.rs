@@ -22,7 +22,7 @@ use twin_core::time_text::rfc3339;
 use twin_storage::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, StateKey, read_rows, write_rows};
 use twin_transports::auth::hex;
 
-use super::last_backup::{LastBackup, confirm, history, when_sent};
+use super::last_backup::{confirm, history, when_sent};
 use crate::RestState;
 use crate::all_cells::{OpenParts, PartRequest, back_up_all_cells};
 use crate::connections::unauthenticated::AnonymousConnection;
@@ -39,7 +39,7 @@ routes! {
         scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
         openapi(
             tag = "nodes", operation_id = "getLastBackup", summary = "Says when the cluster was last backed up",
-            responses((status = 200, description = "The time", body = LastBackup)),
+            responses((status = 200, description = "The time", body = twin_api::cluster::LastBackup)),
         )
     }
 
@@ -49,7 +49,7 @@ routes! {
         openapi(
             tag = "nodes", operation_id = "confirmBackup", summary = "Confirms that a backup is stored",
             description = "A backup that was requested with the header `Twinmesh-Confirms` counts only from then on. Any other counts at the end of its stream.",
-            request_body(content = LastBackup, content_type = "application/json"),
+            request_body(content = twin_api::cluster::LastBackup, content_type = "application/json"),
             responses((status = 204, description = "The backup counts")),
         )
     }
@@ -93,7 +93,7 @@ pub(crate) struct BackupContext {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["keys"])?;
+    let query = QueryParameters::of(&request)?;
     let keys = match query.get("keys") {
         None | Some("true") => true,
         Some("false") => false,

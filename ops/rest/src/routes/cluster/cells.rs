@@ -6,15 +6,13 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::cluster as api;
 use twin_cluster::zones::Zone;
 use twin_cluster::{CellChangeError, CellView, ReplicaStanding};
-use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
+use crate::request::body::bodiless;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::cell_name;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -32,7 +30,7 @@ routes! {
         idempotency: Refused("adding a cell (a retry is refused because the name is taken)"),
         openapi(
             tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
-            request_body(content = AddBody, content_type = "application/json"),
+            request_body(content = api::NewCell, content_type = "application/json"),
             responses(
                 (status = 201, description = "Added", body = api::Cell),
                 (status = 404, description = "Node not found"),
@@ -54,7 +52,7 @@ routes! {
         idempotency: Refused("turning balancing on or off (the request is safe to retry)"),
         openapi(
             tag = "nodes", operation_id = "setBalance", summary = "Allows or forbids adding cells and moving sites for load",
-            request_body(content = BalanceBody, content_type = "application/json"),
+            request_body(content = api::BalanceSwitch, content_type = "application/json"),
             responses(
                 (status = 200, description = "The controller's status", body = api::Balance),
             ),
@@ -85,7 +83,7 @@ routes! {
             description = "This cannot be undone: the other nodes' replicas of the cell are deleted, and writes that only those replicas had are \
                            lost. The recovery is complete once the cell is listed with a `leader` and without `recoveringFrom`.",
             params(("name" = String, Path, description = "The cell's name")),
-            request_body(content = RecoverBody, content_type = "application/json"),
+            request_body(content = api::CellRecovery, content_type = "application/json"),
             responses(
                 (status = 202, description = "The recovery has started", body = api::Cell),
                 (status = 404, description = "Cell not found"),
@@ -138,41 +136,14 @@ fn cell_body(view: CellView) -> api::Cell {
     }
 }
 
-/// A new cell.
-#[derive(ToSchema)]
-#[schema(as = NewCell)]
-#[allow(dead_code, reason = "describes a body that is read member by member")]
-pub(crate) struct AddBody {
-    /// The cell's name, made of letters, digits, dots, dashes and underscores.
-    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
-    name: String,
-    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to the node that leads the fewest cells.
-    near: Option<String>,
-    /// Restricts the cell's replicas to nodes in this zone, such as `eu/de`.
-    #[schema(max_length = 128, pattern = "^[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*$")]
-    within: Option<String>,
-}
-
-async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let cells = rest.cluster.registry()?.cells().await?.into_iter().map(cell_body).collect();
     json(StatusCode::OK, &api::Cells { cells })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["name", "near", "within"], "a cell")?;
-    let text = |member: &str| match given.get(member) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be a string"))),
-    };
-    let name = text("name")?;
-    let near = text("near")?;
-    let name =
-        name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "name is required: the name of the new cell"))?;
-    let within = text("within")?.map(|zone| zone.parse::<Zone>()).transpose();
+    let api::NewCell { name, near, within } = read_body(&request, payload).await?;
+    let within = within.map(|zone| zone.parse::<Zone>()).transpose();
     let within = within.map_err(|error| HttpProblem::rule("not-a-zone", "/within", error.to_string()))?;
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.registry()?.add_cell(&name, near.as_deref(), within.as_ref()).await?;
@@ -193,43 +164,19 @@ impl From<CellChangeError> for HttpProblem {
 }
 
 async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "removing a cell").await?;
     rest.cluster.registry()?.remove_cell(&cell_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// The request body for recovering a cell.
-#[derive(ToSchema)]
-#[schema(as = CellRecovery)]
-#[allow(dead_code, reason = "describes a body that is read member by member")]
-pub(crate) struct RecoverBody {
-    /// The node whose replica the cell is recovered from.
-    from: String,
-}
-
 async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["from"], "a cell recovery")?;
-    let from = given.get("from").and_then(Value::as_str);
-    let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from must be a string (a node name)"))?;
+    let api::CellRecovery { from } = read_body(&request, payload).await?;
     audit_detail(&request, format!("from node {from}"));
-    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
+    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, &from).await?;
     json(StatusCode::ACCEPTED, &cell_body(cell))
 }
 
-/// The request body for turning balancing on or off.
-#[derive(ToSchema)]
-#[schema(as = BalanceSwitch)]
-#[allow(dead_code, reason = "describes a body that is read member by member")]
-pub(crate) struct BalanceBody {
-    /// Whether the cluster automatically adds cells and moves sites to balance the load.
-    enabled: bool,
-}
-
-async fn balance(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn balance(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let status = rest.cluster.registry()?.balance_status().await?;
     let mut body = api::Balance::default();
     body.enabled = status.is_enabled;
@@ -245,12 +192,7 @@ async fn put_balance(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let Some(&Value::Bool(is_enabled)) = members(body.value, &["enabled"], "the balancing switch")?.get("enabled")
-    else {
-        return Err(HttpProblem::rule("not-a-boolean", "/enabled", "enabled must be true or false"));
-    };
+    let api::BalanceSwitch { enabled: is_enabled } = read_body(&request, payload).await?;
     audit_detail(&request, format!("enabled: {is_enabled}"));
     rest.cluster.registry()?.set_balance(is_enabled).await?;
     balance(request, rest).await

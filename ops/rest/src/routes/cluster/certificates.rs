@@ -9,7 +9,6 @@ use crate::RestState;
 use crate::request::body::bodiless;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -32,7 +31,6 @@ routes! {
 }
 
 async fn reload(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "reloading certificates").await?;
     let certificates = rest.certificates.clone();
     let reloaded = rest.runtime.spawn_blocking(move || certificates.reload()).await;

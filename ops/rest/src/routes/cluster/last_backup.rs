@@ -8,28 +8,17 @@ use std::sync::atomic::Ordering;
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use twin_api::cluster::LastBackup;
 use twin_backup::CONFIRMS_HEADER;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::{parse_zoned_time, rfc3339};
-use twin_core::value::Value;
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
+use crate::request::typed::read_body;
 
-/// The latest completed backup, or the backup from which the cluster was restored.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct LastBackup {
-    /// When the backup began; null if no backup is known.
-    #[schema(format = DateTime)]
-    last_backup_at: Option<String>,
-}
-
-pub(super) async fn history(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+pub(super) async fn history(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     rest.cluster.cell()?.committed_before().await?;
     let last_backup_at = rest.cluster.registry()?.backup_history()?.last_backup_at.map(rfc3339);
     json(StatusCode::OK, &LastBackup { last_backup_at })
@@ -40,10 +29,8 @@ pub(super) async fn confirm(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["lastBackupAt"], "a confirmation")?;
-    let begun_at = given.get("lastBackupAt").and_then(Value::as_str).and_then(parse_zoned_time).ok_or_else(|| {
+    let LastBackup { last_backup_at } = read_body(&request, payload).await?;
+    let begun_at = last_backup_at.as_deref().and_then(parse_zoned_time).ok_or_else(|| {
         HttpProblem::rule("not-a-time", "/lastBackupAt", "lastBackupAt must be the backup's start, in RFC 3339")
     })?;
 

@@ -7,16 +7,15 @@ use twin_api::cluster as api;
 use twin_cluster::membership::changes::NodeChangeError;
 use twin_cluster::membership::overview::ClusterView;
 use twin_cluster::{Departure, GatewaysSummary, GroupView, NodeView};
-use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
+use crate::request::body::bodiless;
 use crate::request::document::{json, render, time};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::node_name;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::request::typed::read_body;
 use crate::route::routes;
 
 routes! {
@@ -39,7 +38,7 @@ routes! {
         idempotency: Refused("inviting a node (each request creates a new join token)"),
         openapi(
             tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",
-            request_body(content = InviteBody, content_type = "application/json"),
+            request_body(content = api::NodeInvitation, content_type = "application/json"),
             responses((status = 201, description = "The join token, valid for an hour", body = api::JoinToken), (status = 400, description = "The node to replace does not exist"), (status = 409, description = "The node to replace is still reachable")),
         )
     }
@@ -61,7 +60,7 @@ routes! {
             tag = "nodes", operation_id = "leaveNode", summary = "Lets a node hand over its cells, and then removes it",
             description = "Repeat the request until it responds with 204. An offline node is removed at once.",
             params(("name" = String, Path, description = "The node's name")),
-            request_body(content = LeaveBody, content_type = "application/json"),
+            request_body(content = api::NodeLeave, content_type = "application/json"),
             responses((status = 204, description = "Removed"), (status = 202, description = "The node is leaving", body = api::NodeLeaving), (status = 404, description = "Node not found"), (status = 409, description = "Too few nodes would stay, or a majority needs the offline node")),
         )
     }
@@ -163,19 +162,10 @@ fn nodes_body(ClusterView { version, nodes, active, losses_survived }: ClusterVi
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // Accept a replica of any staleness: after a power cut, it is the only source of data until a majority of the nodes
     // has restarted.
-    if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
+    if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::of(&request)?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &nodes_body(rest.cluster.cell()?.overview_stale().await?))?));
     }
     json(StatusCode::OK, &nodes_body(rest.cluster.registry()?.overview_of_all_cells().await?))
-}
-
-/// The request body for inviting a node.
-#[derive(ToSchema)]
-#[schema(as = NodeInvitation)]
-#[allow(dead_code, reason = "describes a body that is read member by member")]
-pub(crate) struct InviteBody {
-    /// Name of a lost, unreachable node to replace. That node is removed once the new one has caught up.
-    replace: Option<String>,
 }
 
 impl From<NodeChangeError> for HttpProblem {
@@ -190,14 +180,7 @@ impl From<NodeChangeError> for HttpProblem {
 }
 
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["replace"], "an invitation")?;
-    let replace = match given.get("replace") {
-        None | Some(Value::Null) => None,
-        Some(Value::String(name)) => Some(name.to_string()),
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/replace", "replace must be a string (a node name)")),
-    };
+    let api::NodeInvitation { replace } = read_body(&request, payload).await?;
     let (token, until) = rest.cluster.registry()?.invite_node(rest.certificates.ca_pem(), replace).await?;
     let body = api::JoinToken { token: token.to_text(), expires_at: time(until) };
     Ok(HttpResponse::build(StatusCode::CREATED)
@@ -207,7 +190,6 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 }
 
 async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "removing a node").await?;
     erase(&rest, &node_name(&request)?, true).await??;
     Ok(HttpResponse::NoContent().finish())
@@ -225,25 +207,8 @@ async fn erase(rest: &RestState, name: &str, may_leave_two: bool) -> Result<Resu
     })
 }
 
-/// The request body for making a node leave the cluster.
-#[derive(ToSchema)]
-#[schema(as = NodeLeave, rename_all = "camelCase")]
-#[allow(dead_code, reason = "describes a body that is read member by member")]
-pub(crate) struct LeaveBody {
-    /// Allows the node to leave even if only two nodes would remain. Only one of the two then votes, and writes stop if
-    /// the voting node fails.
-    leave_two: Option<bool>,
-}
-
 async fn leave(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let may_leave_two = match members(body.value, &["leaveTwo"], "a removal")?.get("leaveTwo") {
-        None | Some(Value::Null) => false,
-        Some(Value::Bool(given)) => *given,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/leaveTwo", "leaveTwo must be true or false")),
-    };
-
+    let may_leave_two = read_body::<api::NodeLeave>(&request, payload).await?.leave_two == Some(true);
     let name = node_name(&request)?;
     let waits_for = match rest.cluster.registry()?.begin_leaving(&name, may_leave_two).await? {
         Departure::Waiting(reason) => reason,
@@ -257,7 +222,6 @@ async fn leave(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
 }
 
 async fn stay(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "letting a node stay").await?;
     rest.cluster.registry()?.cancel_leaving(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
@@ -271,7 +235,6 @@ fn check_names_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), 
 }
 
 async fn drain(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "draining a node").await?;
     check_names_this_node(&request, &rest)?;
     rest.cluster.node()?.drain().await?;
@@ -279,7 +242,6 @@ async fn drain(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
 }
 
 async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "resuming a node").await?;
     check_names_this_node(&request, &rest)?;
     rest.cluster.node()?.resume().await?;
@@ -287,7 +249,6 @@ async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 }
 
 async fn prefer(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "making a node active").await?;
     rest.cluster.registry()?.prefer_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())

@@ -9,7 +9,6 @@ use twin_cluster::RoundTrip;
 use crate::RestState;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 
 routes! {
@@ -24,8 +23,7 @@ routes! {
     }
 }
 
-async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let body = |RoundTrip { from, to, time }| api::RoundTrip { from, to, ms: time.as_micros() as f64 / 1000.0 };
     let round_trips = rest.cluster.node()?.round_trips().await?.into_iter().map(body).collect();
     json(StatusCode::OK, &api::RoundTrips { round_trips })

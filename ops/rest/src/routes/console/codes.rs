@@ -19,15 +19,14 @@ use ring::digest::{SHA256, digest};
 use ring::rand::SecureRandom;
 use twin_api::console as api;
 use twin_cluster::tokens::AuthenticatedAdmin;
-use twin_core::value::Value;
 
 use crate::RestState;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
-use crate::request::body::{AcceptedContentType, JSON, bodiless, members, read_json};
+use crate::request::body::{JSON, bodiless};
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routes::access::tokens::new_token_body;
 use crate::routes::people::sign_in::start_session;
@@ -100,7 +99,6 @@ impl ConsoleCodes {
 }
 
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "creating a console sign-in code").await?;
     let Some(admin) = rest.cluster.admin_token(&admitted(&rest, &request)?)?.cloned() else {
         let detail = "a console session's token cannot create sign-in codes: use an admin token";
@@ -114,10 +112,7 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 
 /// `POST /console/token`: exchanges a code for a token. Needs no authentication.
 async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["code"], "a sign-in request")?;
-    let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
+    let api::CodeExchange { code } = &read_body(&request, payload).await?;
 
     // Only a person's sign-in code contains a dot; a code that was issued for an admin token never does.
     if code.contains('.') {

@@ -45,14 +45,13 @@ routes! {
 }
 
 async fn sign_in(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let is_plain_http = QueryParameters::read(&request, &["plainHttp"])?.flag("plainHttp")?.unwrap_or(false);
+    let is_plain_http = QueryParameters::of(&request)?.flag("plainHttp")?.unwrap_or(false);
     bodiless(payload, "signing in").await?;
     console_token(&rest, &request)?;
     Ok(with_cookie(session_cookie(shown(request.headers())?, !is_plain_http)))
 }
 
 async fn sign_out(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "signing out").await?;
     let caller = console_token(&rest, &request)?;
     let who = rest.cluster.name_of(&caller);

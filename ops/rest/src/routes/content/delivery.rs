@@ -7,15 +7,13 @@ use twin_api::content as api;
 use twin_content_delivery::limits::RATE_MIN;
 use twin_content_delivery::{ContentDelivery, Transfer};
 use twin_core::time_text::rfc3339;
-use twin_core::value::{Number, Value};
 use twin_transports::frames::content::{Denial, WantState};
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -68,7 +66,6 @@ fn transfer_body(transfer: Transfer, is_paused: bool) -> api::ContentTransfer {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = rest.cluster.content_transfers(&site_id(&request)?).await?;
     let is_paused = site.is_paused;
     let body = api::SiteContent {
@@ -83,19 +80,12 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 }
 
 async fn put_rate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
-    let given = members(body, &["bytesPerSecond"], "a content rate")?;
-    let invalid = |code: &'static str| {
+    let api::ContentRate { bytes_per_second: rate } = read_body(&request, payload).await?;
+    if rate.is_some_and(|rate| (1..RATE_MIN).contains(&rate)) {
         let detail = format!("bytesPerSecond must be null, 0, or an integer of at least {RATE_MIN}");
-        HttpProblem::rule(code, "/bytesPerSecond", detail)
-    };
-    let rate = match given.get("bytesPerSecond").ok_or_else(|| invalid("missing-member"))? {
-        Value::Null => None,
-        Value::Number(Number::Integer(rate)) if *rate == 0 || *rate >= RATE_MIN.cast_signed() => Some(*rate as u64),
-        _ => return Err(invalid("out-of-range")),
-    };
+        return Err(HttpProblem::rule("out-of-range", "/bytesPerSecond", detail));
+    }
     audit_detail(&request, rate.map_or_else(|| "no limit".to_owned(), |rate| format!("{rate} bytes a second")));
     rest.cluster.cell()?.feature::<ContentDelivery>().set_rate(&site, rate).await?;
     json(StatusCode::OK, &api::ContentRate { bytes_per_second: rate })

@@ -19,7 +19,6 @@ use super::{OCTET_STREAM, content_id, contents, segment};
 use crate::RestState;
 use crate::request::conditional::{ConditionalRead, read_condition};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 
 routes! {
@@ -80,7 +79,6 @@ routes! {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     respond(&request, &contents(&rest)?, permit(&rest.content_downloads)?, "private").await
 }
 
@@ -98,7 +96,6 @@ async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpR
 }
 
 async fn stored(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let permit = permit(&rest.content_downloads)?;
     let (bytes, stream) = contents(&rest)?.export(content_id(&request)?).await?;
     Ok(HttpResponse::Ok().content_type(OCTET_STREAM).body(SizedStream::new(bytes, holding(stream, permit))))

@@ -134,7 +134,7 @@ pub(crate) struct ContentCopy {
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["cursor", "hidden"])?;
+    let query = QueryParameters::of(&request)?;
     let after = query.get("cursor").map(str::parse::<ContentId>).transpose();
     let after = after.map_err(|_| {
         HttpProblem::bad_request("bad-cursor", "invalid cursor: use the `next` value of the previous page of contents")
@@ -158,7 +158,6 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 }
 
 async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let id = content_id(&request)?;
     let contents = contents(&rest)?;
     let content = ContentBody::from(contents.confirmed_info(id).await?.ok_or(ContentError::NotFound(id))?);
@@ -167,7 +166,6 @@ async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     unconditional(&request, "the deletion of a content")?;
     bodiless(payload, "deleting a content").await?;
     let id = content_id(&request)?;

@@ -89,7 +89,7 @@ async fn receive(
     rest: &RestState,
     size_bytes: u64,
 ) -> Result<ContentUpload, HttpProblem> {
-    let query = QueryParameters::read(request, &["name", "keep", "public"])?;
+    let query = QueryParameters::of(request)?;
     let id = content_id(request)?;
     let caller = admitted(rest, request)?;
     let options = UploadOptions {
@@ -117,7 +117,6 @@ async fn next_bytes(payload: &mut Payload) -> Result<Option<Bytes>, HttpProblem>
 
 async fn sign(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let signature = read_bytes(&request, payload.into_inner()).await?;
-    QueryParameters::read(&request, &[])?;
     let id = content_id(&request)?;
     twin_api::content::check_signature(&signature)
         .map_err(|detail| HttpProblem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-signature", detail))?;

@@ -10,19 +10,15 @@ use twin_api::fleet as api;
 use twin_cluster::{Acceptance, Fleet, WaitingBox};
 use twin_core::ids::GatewayId;
 use twin_core::time_text::rfc3339;
-use twin_core::value::{Members, Number, Value};
 use twin_transports::auth::hex;
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::limits::{BOX_INVITATION_COUNT_MAX, BOX_INVITATION_LIFE_DEFAULT, BOX_INVITATION_LIFE_MAX};
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
-use crate::request::segments::{parse_gateway, parse_site};
+use crate::request::typed::{id_at, in_range, read_body, seconds};
 use crate::route::routes;
-use crate::routes::twins::methods::seconds;
 use crate::routing::guard::audit_detail;
 
 routes! {
@@ -32,7 +28,7 @@ routes! {
         openapi(
             tag = "sites", operation_id = "inviteGateways",
             summary = "Creates an invitation with which boxes (store computers) enrol as gateways",
-            request_body(content = InviteBody, content_type = "application/json"),
+            request_body(content = api::BoxInvitationPost, content_type = "application/json"),
             responses(
                 (status = 201, description = "The invitation, shown once", body = api::BoxInvitation),
                 (status = 409, description = "A node runs a release that does not support enrolment"),
@@ -67,7 +63,7 @@ routes! {
             summary = "Accepts a box (store computer) as a gateway by its serial number, before or after it first connects",
             description = "Creates the gateway and the box's twin, `NAME@SITE`. Without `replace`, an existing gateway or twin, or a serial number \
                            that is accepted as another gateway, is refused with 422.",
-            request_body(content = AcceptBody, content_type = "application/json"),
+            request_body(content = api::BoxAcceptance, content_type = "application/json"),
             responses(
                 (status = 200, description = "The box is accepted", body = api::BoxAccepted),
                 (status = 404, description = "Site not found"),
@@ -77,44 +73,14 @@ routes! {
     }
 }
 
-/// The request body for inviting boxes.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = BoxInvitationPost)]
-pub(crate) struct InviteBody {
-    /// How many boxes may enrol with the invitation; 1 by default.
-    #[schema(minimum = 1, maximum = 100_000)]
-    count: Option<u32>,
-    /// How long the invitation is valid, in seconds; 90 days by default.
-    #[schema(minimum = 1, maximum = 316_224_000)]
-    expires_in_seconds: Option<f64>,
-    /// Revoke all earlier invitations. Boxes that have enrolled are unaffected.
-    revoke_others: Option<bool>,
-}
-
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let mut given = members(body.value, &["count", "expiresInSeconds", "revokeOthers"], "an invitation")?;
+    let given: api::BoxInvitationPost = read_body(&request, payload).await?;
 
-    let count = match given.get("count") {
-        None | Some(Value::Null) => Some(1),
-        Some(Value::Number(Number::Integer(count))) => u32::try_from(*count).ok(),
-        Some(_) => None,
-    };
-    let count = count.filter(|count| (1..=BOX_INVITATION_COUNT_MAX).contains(count)).ok_or_else(|| {
-        let detail = format!("count must be a whole number from 1 to {BOX_INVITATION_COUNT_MAX}");
-        HttpProblem::rule("out-of-range", "/count", detail).with_limit(BOX_INVITATION_COUNT_MAX.into())
-    })?;
-
-    let life = seconds(
-        given.remove("expiresInSeconds"),
-        "expiresInSeconds",
-        Duration::from_secs(1)..=BOX_INVITATION_LIFE_MAX,
-    )?;
+    let count = given.count.unwrap_or(1);
+    in_range("count", Some(count.into()), 1..=BOX_INVITATION_COUNT_MAX.into())?;
+    let life = seconds("expiresInSeconds", given.expires_in_seconds, Duration::from_secs(1)..=BOX_INVITATION_LIFE_MAX)?;
     let life = life.unwrap_or(BOX_INVITATION_LIFE_DEFAULT);
-    let revokes_others = flag(&given, "revokeOthers")?;
+    let revokes_others = given.revoke_others == Some(true);
 
     let revoking = if revokes_others { ", revoking all others" } else { "" };
     audit_detail(&request, format!("for {count} boxes and {} s{revoking}", life.as_secs()));
@@ -149,14 +115,13 @@ fn waiting_box_body(
     }
 }
 
-async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn waiting(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let boxes = fleet(&rest)?.waiting().await?;
     json(StatusCode::OK, &api::WaitingBoxes { boxes: boxes.into_iter().map(waiting_box_body).collect() })
 }
 
 async fn accepted(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["cursor"])?;
+    let query = QueryParameters::of(&request)?;
     let (boxes, has_more) = fleet(&rest)?.accepted(query.get("cursor")).await?;
     let next = boxes.last().filter(|_| has_more).map(|(serial, _)| serial.clone());
     let item = |(serial, GatewayId { site, name })| api::AcceptedBox {
@@ -167,41 +132,13 @@ async fn accepted(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRes
     json(StatusCode::OK, &api::AcceptedBoxes { items: boxes.into_iter().map(item).collect(), next })
 }
 
-/// The request body for accepting a box.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = BoxAcceptance)]
-pub(crate) struct AcceptBody {
-    /// The box's serial number.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^[A-Za-z0-9._:-]+$")]
-    serial: String,
-    /// The gateway's site, which must exist.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    site: String,
-    /// The gateway's name in its site.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    name: String,
-    /// The box's public key. If absent, the serial number is bound to the first key that is presented with a valid
-    /// invitation.
-    #[schema(min_length = 64, max_length = 64, pattern = r"^[0-9A-Fa-f]+$")]
-    key: Option<String>,
-    /// Lets the box take over an existing gateway, with its twin and devices. The gateway's previous key is revoked
-    /// immediately.
-    replace: Option<bool>,
-}
-
 async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["serial", "site", "name", "key", "replace"], "a box")?;
-    let site = parse_site(required_text(&given, "site")?).map_err(|problem| problem.at("/site"))?;
-    let name = parse_gateway(required_text(&given, "name")?).map_err(|problem| problem.at("/name"))?;
+    let api::BoxAcceptance { serial, site, name, key, replace } = read_body(&request, payload).await?;
+    let gateway = GatewayId { site: id_at("/site", &site)?, name: id_at("/name", &name)? };
     let bad_key = || HttpProblem::rule("bad-key", "/key", "key must have 64 hexadecimal digits");
-    let key = text(&given, "key")?.map(|key| parse_key(key).ok_or_else(bad_key)).transpose()?;
-    let serial = required_text(&given, "serial")?.to_owned();
-    let replaces = flag(&given, "replace")?;
-    let gateway = GatewayId { site, name };
+    let key = key.map(|key| parse_key(&key).ok_or_else(bad_key)).transpose()?;
+    let replaces = replace == Some(true);
+
     let with_key = key.map_or_default(|key| format!(", with key {}", hex(&key)));
     let replacing = if replaces { ", replacing" } else { "" };
     audit_detail(&request, format!("box {serial:.64} as gateway {gateway}{with_key}{replacing}"));
@@ -212,27 +149,6 @@ async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 /// Returns the `Fleet` feature of the cell that the request was routed to.
 pub(super) fn fleet(rest: &RestState) -> Result<Fleet, HttpProblem> {
     Ok(rest.cluster.cell()?.feature())
-}
-
-pub(super) fn text<'a>(given: &'a Members, name: &str) -> Result<Option<&'a str>, HttpProblem> {
-    match given.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(&**text)),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} must be a string"))),
-    }
-}
-
-pub(super) fn required_text<'a>(given: &'a Members, name: &str) -> Result<&'a str, HttpProblem> {
-    text(given, name)?
-        .ok_or_else(|| HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is required")))
-}
-
-fn flag(given: &Members, name: &str) -> Result<bool, HttpProblem> {
-    match given.get(name) {
-        None | Some(Value::Null) => Ok(false),
-        Some(Value::Bool(flag)) => Ok(*flag),
-        Some(_) => Err(HttpProblem::rule("not-a-boolean", format!("/{name}"), format!("{name} must be true or false"))),
-    }
 }
 
 fn parse_key(text: &str) -> Option<[u8; 32]> {

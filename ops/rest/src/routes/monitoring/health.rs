@@ -15,7 +15,6 @@ use crate::RestState;
 use crate::limits::READY_TIMEOUT;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 
 routes! {
@@ -49,8 +48,7 @@ fn conflict_body(conflict: AddressConflict) -> api::AddressConflict {
     api::AddressConflict { nodes, detail, remedy }
 }
 
-async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn healthz(_: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     alive()
 }
 
@@ -58,8 +56,7 @@ pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
     json(StatusCode::OK, &api::Health { status: "alive".to_owned(), address_conflict: None, stalled_cells: None })
 }
 
-async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn readyz(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
         return Err(failed);
     }

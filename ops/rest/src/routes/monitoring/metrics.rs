@@ -7,7 +7,6 @@ use actix_web::{HttpRequest, HttpResponse};
 use crate::RestState;
 use crate::metrics::MetricsFormat;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 
 routes! {
@@ -27,7 +26,6 @@ const OPEN_METRICS: &str = "application/openmetrics-text";
 const PLAIN: &str = "text/plain";
 
 async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
     let format = preferred(&accepts.collect::<Vec<_>>().join(","));
     let text = rest.metrics.text(format).await.map_err(|_| HttpProblem::internal("failed to encode the metrics"))?;

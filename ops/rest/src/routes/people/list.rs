@@ -50,7 +50,7 @@ fn person_body(person: PersonView) -> api::Person {
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let after = QueryParameters::read(&request, &["cursor"])?.get("cursor").map(str::to_owned);
+    let after = QueryParameters::of(&request)?.get("cursor").map(str::to_owned);
     if after
         .as_ref()
         .is_some_and(|id| id.len() != 32 || !id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')))
@@ -63,7 +63,6 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     bodiless(payload, "deleting a person").await?;
     let id = definition_name(&request)?;
     let name = rest.cluster.people()?.forget(id.as_str()).await?;

@@ -8,17 +8,16 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::access as api;
-use twin_core::value::Value;
 use twin_people::limits::{FLOW_COOKIES_BYTES_MAX, FLOW_LIFE};
 use twin_people::{SessionError, SignIn, SignInError};
 
 use crate::RestState;
 use crate::audit::{Kind, Record, SecurityEventKind};
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::{QueryParameters, parameters};
 use crate::request::segments::percent_encode;
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routes::access::tokens::session_body;
 use crate::routing::console_session::{cookie, cookies};
@@ -31,10 +30,12 @@ routes! {
 
     GET "/sign-in/start" => start {
         scope: Public, cell: First, site_tokens: Refused, idempotency: Ignored,
+        parameters: ["back"],
     }
 
     GET "/sign-in/callback" => callback {
         scope: Public, cell: First, site_tokens: Refused, idempotency: Ignored,
+        traits: [IgnoresQuery],
     }
 
     POST "/sign-in/link" => link {
@@ -75,8 +76,7 @@ fn settings(rest: &RestState) -> Result<SignIn, HttpProblem> {
     settings.ok_or_else(|| HttpProblem::new(StatusCode::NOT_FOUND, "definition-not-found", "sign-in is not set up"))
 }
 
-async fn options(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn options(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let options = rest.cluster.people()?.directory()?.sign_in.clone().map(|settings| api::SignInOptions {
         provider: settings.has_provider().then(|| format!("{}/sign-in/start", settings.console_url)),
         links: settings.has_links,
@@ -86,7 +86,7 @@ async fn options(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 }
 
 async fn start(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["back"])?;
+    let query = QueryParameters::of(&request)?;
     let back = return_address(query.get("back"))?;
     let settings = settings(&rest)?;
     Ok(match rest.cluster.people()?.start_sign_in(&settings, back).await {
@@ -147,14 +147,8 @@ pub(crate) fn record_refusal(request: &HttpRequest, rest: &RestState, why: Strin
 }
 
 async fn link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let given = members(
-        read_json(&request, payload, AcceptedContentType::Json).await?.value,
-        &["address", "back"],
-        "a request for a link",
-    )?;
-    let address = given.get("address").and_then(Value::as_str).unwrap_or_default();
-    let back = return_address(given.get("back").map(|back| back.as_str().unwrap_or_default()))?;
+    let twin_api::console::LinkRequest { address, back } = &read_body(&request, payload).await?;
+    let back = return_address(back.as_deref())?;
     rest.cluster.people()?.request_link(address, back, request.peer_addr().map(|peer| peer.ip()))?;
     Ok(HttpResponse::NoContent().finish())
 }

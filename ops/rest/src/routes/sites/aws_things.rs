@@ -6,19 +6,15 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::sites as api;
 use twin_cluster::{CredentialKind, ThingAccess};
 use twin_core::ids::{GatewayName, TwinId};
-use twin_core::value::Value;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
 use twin_transports::auth::GatewayKey;
-use utoipa::ToSchema;
 
-use super::gateways::{audit_suffix, new_key};
-use super::mqtt_devices::device_id;
+use super::gateways::{audit_suffix, certificate_key};
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{certificate_sha256, site_id};
+use crate::request::typed::{id_at, read_body};
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -31,7 +27,7 @@ routes! {
             summary = "Registers a thing and authorizes a certificate to read and update its shadow over AWS IoT's MQTT protocol; safe to retry",
             description = "A certificate belongs to one site, and can be authorized for at most 256 individually named things. An already \
                            registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
-            request_body(content = PostBody, content_type = "application/json"),
+            request_body(content = api::AwsThingPost, content_type = "application/json"),
             responses(
                 (status = 200, description = "The certificate is authorized for the thing", body = api::AwsThing),
                 (status = 404, description = "Site not found"),
@@ -58,43 +54,16 @@ routes! {
     }
 }
 
-/// The request body for registering an AWS thing.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = AwsThingPost)]
-pub(crate) struct PostBody {
-    /// The thing's name, which is its twin's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
-    id: String,
-    /// The client's certificate as PEM. Only the SHA-256 of its public key is stored, so the certificate can be renewed
-    /// with the same key.
-    #[schema(max_length = 65536)]
-    certificate: String,
-    /// Whether the certificate may access all things of the site, including those created later; false by default.
-    all_things: Option<bool>,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
+    let given: api::AwsThingPost = read_body(&request, payload).await?;
 
-    let thing = device_id(&given)?;
-    let all_things = match given.get("allThings") {
-        None | Some(Value::Null) => false,
-        Some(Value::Bool(all)) => *all,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/allThings", "allThings must be true or false")),
-    };
-    let key = new_key(given.get("certificate"), rest.clock.wall())?;
-    let CredentialKind::Certificate(sha256) = key else {
-        let detail = "certificate is required: AWS clients can authenticate only with a certificate";
-        return Err(HttpProblem::rule("missing-member", "/certificate", detail));
-    };
+    let thing: TwinId = id_at("/id", &given.id)?;
+    let all_things = given.all_things == Some(true);
+    let sha256 = certificate_key(&given.certificate, rest.clock.wall())?;
 
     let what = if all_things { "and all things of its site" } else { "for AWS shadows" };
-    audit_detail(&request, format!("thing {thing} {what}{}", audit_suffix(key)));
+    audit_detail(&request, format!("thing {thing} {what}{}", audit_suffix(CredentialKind::Certificate(sha256))));
 
     rest.cluster.mqtt_devices()?.check_thing_access(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
@@ -115,7 +84,6 @@ async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinI
 }
 
 async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let sha256 = certificate_sha256(&request)?;
     if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {

@@ -1,5 +1,4 @@
-//! The OpenAPI schemas of the site routes' request bodies, and the conversion of sites and their gateways to REST
-//! bodies.
+//! Converts sites and their gateways to REST bodies.
 
 use twin_api::sites as api;
 use twin_cluster::{
@@ -8,58 +7,9 @@ use twin_cluster::{
 };
 use twin_core::refusal::Refusal;
 use twin_transports::link::LinkRoute;
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::request::document::time;
-
-/// The request body for creating or changing a site.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-#[schema(as = SitePut)]
-pub(crate) struct PutBody {
-    /// Display name; unchanged if absent. If null or empty, the site's id is shown.
-    #[schema(max_length = 100, example = "Kassel Harbour")]
-    title: Option<String>,
-    /// Replaces all of the site's tags; unchanged if absent. The values may be strings, numbers or booleans.
-    #[schema(value_type = Option<Object>, example = json!({"region": "north"}))]
-    tags: Option<()>,
-    /// An IANA time zone; unchanged if absent. If null, the site has none, and uses UTC.
-    #[schema(example = "Europe/Berlin")]
-    time_zone: Option<String>,
-    /// The site's opening date and closures. Omitted members stay unchanged, and null removes a member. A closure
-    /// (`closed`) suppresses notifications only if `off` is set.
-    #[schema(nullable = false)]
-    calendar: Option<api::SiteCalendar>,
-    /// Which devices may have a twin in the site. Unchanged if absent; `registered` for a new site.
-    enrolment: Option<api::Enrolment>,
-    /// What happens if two gateways connect with the same credentials. Unchanged if absent; `replace` for a new site.
-    credential_conflict: Option<api::CredentialConflict>,
-    /// Whether the site's system alarms are enabled. Unchanged if absent; `on` for a new site.
-    system_alarms: Option<api::SystemAlarms>,
-    /// How the site's gateways reach the nodes; unchanged if absent.
-    uplink: Option<UplinkPutBody>,
-    /// The requested placement of the site. If the site is currently in another cell, it starts moving. By default, a
-    /// new site goes to the cell that has the fewest sites; the cell `first` is chosen only if it is the only cell.
-    place: Option<PlacePutBody>,
-}
-
-/// The requested placement of a site.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "as above")]
-#[serde(deny_unknown_fields)]
-#[schema(as = PlacePut)]
-pub(crate) struct PlacePutBody {
-    /// The name of the target cell. Naming the site's current cell cancels a move, if that is still possible.
-    cell: Option<String>,
-    /// A human-readable reason for the placement.
-    #[schema(max_length = 256)]
-    reason: Option<String>,
-    /// Enables automatic placement in the nearest cell, starting from `cell` or the current cell. Otherwise the site is
-    /// pinned to `cell`.
-    auto: Option<bool>,
-}
 
 pub(super) fn place_body(PlacementView { cell, node, since, moving, reason, by }: PlacementView) -> api::Place {
     let why = match by {
@@ -68,19 +18,6 @@ pub(super) fn place_body(PlacementView { cell, node, since, moving, reason, by }
         PlacedBy::Pinned => "pinned",
     };
     api::Place { cell, node, since: since.and_then(time), moving, reason, why: why.to_owned() }
-}
-
-/// How the gateways of a site reach the nodes.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "as above")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-#[schema(as = UplinkPut)]
-pub(crate) struct UplinkPutBody {
-    /// Whether the gateways connect separately or share one uplink. Unchanged if absent; `each` for a new site.
-    mode: Option<api::UplinkMode>,
-    /// The preferred gateway for holding the shared uplink; null for no preference.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    proxy: Option<String>,
 }
 
 fn uplink_body(uplink: UplinkView) -> api::Uplink {

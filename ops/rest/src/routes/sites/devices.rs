@@ -6,17 +6,17 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::sites as api;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use super::device_lines;
 use crate::RestState;
 use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
-use crate::request::body::{AcceptedContentType, check_content_type, members, read_json};
+use crate::request::body::{AcceptedContentType, check_content_type, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::request::typed::decode;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -45,28 +45,14 @@ routes! {
             description = "A list holds up to a million ids. Send an update larger than 1 MiB as NDJSON, with a part of the update on each line; \
                            error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
                            changes nothing. After a 504 the update may be partly applied: retry it.",
-            request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
+            request_body(content((api::DevicesPost = "application/json"), (api::DevicesPost = "application/x-ndjson"))),
             responses((status = 200, description = "Changed", body = api::DevicesChanged), (status = 404, description = "Site not found")),
         )
     }
 }
 
-/// An update of a site's device list.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = DevicesPost)]
-pub(crate) struct PostBody {
-    /// Ids to add; ids already on the list are ignored.
-    #[schema(value_type = Option<Vec<String>>)]
-    add: (),
-    /// Ids to remove; twins that are already registered are unaffected.
-    #[schema(value_type = Option<Vec<String>>)]
-    remove: (),
-}
-
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
+    let query = QueryParameters::of(&request)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let limit = query.number("limit", 1..=DEVICES_PAGE_MAX)?.unwrap_or(DEVICES_PAGE_DEFAULT) as usize;
     let after = query.get("after").map(parse).transpose()?;
@@ -81,7 +67,6 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let permit =
         check_content_type(&request, AcceptedContentType::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
@@ -107,8 +92,8 @@ pub(crate) struct DeviceListChange {
 impl DeviceListChange {
     /// Parses a JSON body, or one line of an NDJSON body.
     pub(crate) fn read(value: Value) -> Result<Self, HttpProblem> {
-        let mut given = members(value, &["add", "remove"], "a device list update")?;
-        Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })
+        let api::DevicesPost { add, remove } = decode(&value)?;
+        Ok(Self { add: ids("add", add)?, remove: ids("remove", remove)? })
     }
 }
 
@@ -121,21 +106,7 @@ fn parse(text: &str) -> Result<TwinId, HttpProblem> {
     TwinId::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
-fn ids(name: &str, given: Option<Value>) -> Result<Vec<TwinId>, HttpProblem> {
-    let items = match given {
-        None | Some(Value::Null) => return Ok(Vec::new()),
-        Some(Value::Array(items)) => items,
-        Some(_) => {
-            return Err(HttpProblem::rule(
-                "not-an-array",
-                format!("/{name}"),
-                format!("{name} must be an array of ids"),
-            ));
-        }
-    };
-    let id = |(at, item): (usize, &Value)| match item {
-        Value::String(text) => parse(text).map_err(|problem| problem.at(format!("/{name}/{at}"))),
-        _ => Err(HttpProblem::rule("not-a-string", format!("/{name}/{at}"), "an id must be a string")),
-    };
-    items.iter().enumerate().map(id).collect()
+fn ids(name: &str, given: Option<Vec<String>>) -> Result<Vec<TwinId>, HttpProblem> {
+    let id = |(at, text): (usize, String)| parse(&text).map_err(|problem| problem.at(format!("/{name}/{at}")));
+    given.into_iter().flatten().enumerate().map(id).collect()
 }

@@ -1,6 +1,7 @@
 //! `/api/v1/sites/{id}/gateways`: adds and removes gateways, rotates their credentials, and sets their titles.
 
 use std::time::Duration;
+use twin_core::ids::GatewayName;
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
@@ -9,24 +10,23 @@ use twin_api::sites as api;
 use twin_cluster::{CredentialKind, NewGateway};
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
-use twin_core::value::{Number, Value};
 use twin_transports::auth::{
     CertificateKey, Credentials, CredentialsFile, GatewayKey, GatewaySecret, read_certificate_pem,
 };
 use twin_transports::limits::PEM_BYTES_MAX;
-use utoipa::ToSchema;
 
 use super::bodies::gateway_body;
 use super::settings::{RemovalBody, removed, title};
 use crate::RestState;
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
 use crate::openapi::idempotency::CREDENTIAL_KEYS;
-use crate::request::body::{AcceptedContentType, JSON, members, read_json};
+use crate::request::body::{AcceptedContentType, JSON, read_json};
 use crate::request::document::json;
 use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
-use crate::request::segments::{gateway_name, parse_gateway, site_id};
+use crate::request::segments::{gateway_name, site_id};
+use crate::request::typed::{decode, id_at, in_range, read_body};
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -39,9 +39,9 @@ routes! {
             description = "A certificate is accepted until it expires by the node's clock, and the gateway's session is closed at that time. An \
                            expired certificate is refused with 422 (rule `certificate-expired`). The start of the validity period is never \
                            checked, because store clocks are often wrong, so a certificate issued for next week can be registered today.",
-            request_body(content = PostBody, content_type = "application/json"),
+            request_body(content = api::GatewayPost, content_type = "application/json"),
             responses(
-                (status = 201, description = "The credentials, shown once", body = CredentialsBody),
+                (status = 201, description = "The credentials, shown once", body = ref("#/components/schemas/Credentials")),
                 (status = 404, description = "Site not found"),
                 (status = 409, description = "The site already has a gateway with that name, or is being deleted"),
             ),
@@ -55,7 +55,7 @@ routes! {
             tag = "sites", operation_id = "patchGateway",
             summary = "Sets a gateway's display name (title)",
             params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-            request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+            request_body(content((api::GatewayPatch = "application/json"), (api::GatewayPatch = "application/merge-patch+json"))),
             responses(
                 (status = 200, description = "The gateway", body = api::Gateway),
                 (status = 404, description = "Site or gateway not found"),
@@ -93,9 +93,9 @@ routes! {
                            when its credentials expire. A certificate for the already registered key changes nothing; an expired certificate is \
                            refused with 422 (rule `certificate-expired`).",
             params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-            request_body(content = RotateBody, content_type = "application/json"),
+            request_body(content = api::GatewayRotation, content_type = "application/json"),
             responses(
-                (status = 201, description = "The new credentials, shown once", body = CredentialsBody),
+                (status = 201, description = "The new credentials, shown once", body = ref("#/components/schemas/Credentials")),
                 (status = 404, description = "Site or gateway not found"),
                 (status = 409, description = "The idempotency key was already used to create credentials"),
             ),
@@ -117,68 +117,13 @@ routes! {
     }
 }
 
-/// The request body for adding a gateway.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = GatewayPost)]
-pub(crate) struct PostBody {
-    /// The gateway's name in its site.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    name: String,
-    /// Display name.
-    #[schema(max_length = 100, example = "above aisle 6")]
-    title: Option<String>,
-    /// The gateway's own certificate as PEM; if given, no secret is generated. Only the SHA-256 of its public key is
-    /// stored: the issuer and names are not checked, and a certificate renewed with the same key need not be registered
-    /// again. The key must be ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits. If there are several
-    /// certificates, the first is used. Never send a private key.
-    #[schema(max_length = 65536)]
-    certificate: Option<String>,
-}
-
-/// A gateway's credentials file. The secret is shown only once and is not stored. A gateway with a certificate has no
-/// secret; its file names the certificate and key files instead.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of what twin-transports writes")]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Credentials)]
-pub(crate) struct CredentialsBody {
-    /// Version of the format: 1 with a secret, 2 with a certificate.
-    version: u32,
-    site: String,
-    /// The gateway's name.
-    name: String,
-    product_key: String,
-    /// The seed of the gateway's Ed25519 key pair, in base64; absent if the gateway uses a certificate.
-    secret: Option<String>,
-    /// The path of the gateway's certificate file, absolute or relative to this file; absent if the gateway uses a
-    /// secret.
-    certificate_file: Option<String>,
-    /// The path of the certificate's private key file, absolute or relative to this file; absent if the gateway uses a
-    /// secret.
-    key_file: Option<String>,
-    /// PEM text of the node's CA.
-    ca: String,
-    /// The name in the node's certificate.
-    server_name: String,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["name", "title", "certificate"], "a new gateway")?;
-    let name = match given.get("name") {
-        Some(Value::String(text)) => parse_gateway(text).map_err(|problem| problem.at("/name"))?,
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/name", "name must be a string")),
-        None => {
-            return Err(HttpProblem::rule("missing-member", "/name", "name is required: the name of the new gateway"));
-        }
-    };
-    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let given: api::GatewayPost = read_body(&request, payload).await?;
+    let name: GatewayName = id_at("/name", &given.name)?;
+    let key = new_key(given.certificate.as_deref(), rest.clock.wall())?;
     let audit_suffix = audit_suffix(key);
-    let title = given.get("title").map(title).transpose()?.unwrap_or_default();
+    let title = title(given.title.as_deref())?;
     // An empty title is not part of the stored idempotency fingerprint.
     let asked: &[&str] = if title.is_empty() { &[&audit_suffix] } else { &[&audit_suffix, &title] };
     let once = keyed(&request, "gateway 1", asked)?;
@@ -187,53 +132,38 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     credentials_response(&rest, made)
 }
 
-/// The request body for updating a gateway.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = GatewayPatch)]
-pub(crate) struct PatchBody {
-    /// Display name; if null or empty, the gateway's name is shown.
-    #[schema(required, max_length = 100, example = "above aisle 6")]
-    title: Option<String>,
-}
-
 async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let name = gateway_name(&request)?;
-    let given =
-        members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
-    let missing =
-        || HttpProblem::rule("missing-member", "/title", "title is required: a string, or null to remove the title");
-    let title = title(given.get("title").ok_or_else(missing)?)?;
+    let given: api::GatewayPatch = decode(&read_json(&request, payload, AcceptedContentType::MergePatch).await?.value)?;
+    let title = title(given.title.as_deref())?;
     audit_detail(&request, format!("title {title:?}"));
     json(StatusCode::OK, &gateway_body(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
 }
 
-/// Chooses the kind of credential: a certificate if one is given, and otherwise a secret. Refuses an expired
-/// certificate, which could never open a session. Accepts a certificate that is not yet valid: the start of validity is
-/// never checked, because store clocks are often wrong.
-pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
-    match given {
-        None | Some(Value::Null) => Ok(CredentialKind::Secret),
-        Some(Value::String(pem)) if pem.len() as u64 > PEM_BYTES_MAX => {
-            let detail = format!("certificate has {} bytes, which exceeds the limit of {PEM_BYTES_MAX}", pem.len());
-            Err(HttpProblem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX))
+/// Chooses the kind of credential: a certificate if one is given, and otherwise a secret.
+pub(crate) fn new_key(pem: Option<&str>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
+    pem.map_or(Ok(CredentialKind::Secret), |pem| certificate_key(pem, now).map(CredentialKind::Certificate))
+}
+
+/// Returns the SHA-256 of a certificate's public key. Refuses an expired certificate, which could never open a session.
+/// Accepts a certificate that is not yet valid, because store clocks are often wrong.
+pub(crate) fn certificate_key(pem: &str, now: WallTime) -> Result<[u8; 32], HttpProblem> {
+    if pem.len() as u64 > PEM_BYTES_MAX {
+        let detail = format!("certificate has {} bytes, which exceeds the limit of {PEM_BYTES_MAX}", pem.len());
+        return Err(HttpProblem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX));
+    }
+    match read_certificate_pem(pem) {
+        Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
+            let ended = rfc3339(ends_at);
+            let now = rfc3339(now);
+            let detail = format!(
+                "the certificate expired at {ended}, and this node's time is {now}: issue a new certificate, which may use the same key"
+            );
+            Err(HttpProblem::rule("certificate-expired", "/certificate", detail))
         }
-        Some(Value::String(pem)) => match read_certificate_pem(pem) {
-            Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
-                let ended = rfc3339(ends_at);
-                let now = rfc3339(now);
-                let detail = format!(
-                    "the certificate expired at {ended}, and this node's time is {now}: issue a new certificate, which may use the same key"
-                );
-                Err(HttpProblem::rule("certificate-expired", "/certificate", detail))
-            }
-            Ok(key) => Ok(CredentialKind::Certificate(key.sha256)),
-            Err(error) => Err(HttpProblem::rule("not-a-certificate", "/certificate", error.to_string())),
-        },
-        Some(_) => Err(HttpProblem::rule("not-a-string", "/certificate", "certificate must be a string in PEM format")),
+        Ok(key) => Ok(key.sha256),
+        Err(error) => Err(HttpProblem::rule("not-a-certificate", "/certificate", error.to_string())),
     }
 }
 
@@ -268,7 +198,7 @@ fn credentials_response(rest: &RestState, made: NewGateway) -> Result<HttpRespon
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["cascade"])?;
+    let query = QueryParameters::of(&request)?;
     let site = site_id(&request)?;
     let name = gateway_name(&request)?;
     if !query.flag("cascade")?.unwrap_or(false) {
@@ -279,29 +209,12 @@ async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
     removed(&rest, removal, name.as_str()).await
 }
 
-/// The request body for rotating a gateway's key.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = GatewayRotation)]
-pub(crate) struct RotateBody {
-    /// How long the old credentials remain valid, in seconds; one day by default, 0 to revoke them immediately.
-    #[schema(minimum = 0, maximum = 31_622_400)]
-    overlap_seconds: Option<u64>,
-    /// The gateway's new certificate as PEM, as when adding a gateway. If omitted, a secret is generated, even if the
-    /// gateway had a certificate.
-    #[schema(max_length = 65536)]
-    certificate: Option<String>,
-}
-
 async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let name = gateway_name(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["overlapSeconds", "certificate"], "a key rotation")?;
-    let overlap = overlap(given.get("overlapSeconds"))?;
-    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let given: api::GatewayRotation = read_body(&request, payload).await?;
+    let overlap = overlap(given.overlap_seconds)?;
+    let key = new_key(given.certificate.as_deref(), rest.clock.wall())?;
     let audit_suffix = audit_suffix(key);
     let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &audit_suffix])?;
     audit_detail(&request, format!("the old key remains valid for {} s{audit_suffix}", overlap.as_secs()));
@@ -310,21 +223,11 @@ async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 }
 
 async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     rest.cluster.sites()?.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, HttpProblem> {
-    let longest = KEY_OVERLAP_MAX.as_secs();
-    match given {
-        None | Some(Value::Null) => Ok(KEY_OVERLAP_DEFAULT),
-        Some(Value::Number(Number::Integer(seconds))) if (0..=longest.cast_signed()).contains(seconds) => {
-            Ok(Duration::from_secs(seconds.cast_unsigned()))
-        }
-        Some(_) => {
-            let detail = format!("overlapSeconds must be an integer from 0 to {longest}");
-            Err(HttpProblem::rule("out-of-range", "/overlapSeconds", detail).with_limit(longest))
-        }
-    }
+pub(crate) fn overlap(seconds: Option<u64>) -> Result<Duration, HttpProblem> {
+    let seconds = in_range("overlapSeconds", seconds, 0..=KEY_OVERLAP_MAX.as_secs())?;
+    Ok(seconds.map_or(KEY_OVERLAP_DEFAULT, Duration::from_secs))
 }

@@ -12,17 +12,15 @@ use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::limits::GROUP_CREDENTIAL_SITES_MAX;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
-use twin_core::value::{Members, Value};
 use twin_mqtt::DeviceKey;
 use twin_transports::auth::{authority_from_pem, describe_authority};
 use utoipa::ToSchema;
 
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
-use crate::request::segments::{definition_name, parse_site};
+use crate::request::segments::definition_name;
+use crate::request::typed::{id_at, read_body};
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -44,7 +42,7 @@ routes! {
             description = "The credential admits registered devices that match it, are not disabled, are not served by a gateway, and have \
                            either no credentials or imported ones that follow a group. Devices that it no longer admits are disconnected within seconds.",
             params(("name" = String, Path, description = "The credential's name", pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]{1,64}$")),
-            request_body(content = PutBody, content_type = "application/json"),
+            request_body(content = api::GroupCredentialPut, content_type = "application/json"),
             responses(
                 (status = 200, description = "The credential was replaced", body = api::GroupCredential),
                 (status = 201, description = "The credential was created", body = api::GroupCredential),
@@ -79,25 +77,6 @@ routes! {
     }
 }
 
-/// The request body for a group credential. It needs either `key` or `ca`.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = GroupCredentialPut)]
-pub(crate) struct PutBody {
-    /// A pattern for the device ids that the credential admits. It may contain one `*`, which matches any text, and one
-    /// `{site}`, which stands for the device's site.
-    #[schema(min_length = 1)]
-    ids: String,
-    /// The sites whose devices the credential admits; all sites by default.
-    #[schema(max_items = 1000)]
-    sites: Option<Vec<String>>,
-    /// A group key of 16 to 64 bytes, in base64. A device's key is the HMAC-SHA256 of its id under this key.
-    key: Option<String>,
-    /// A CA's certificate as PEM. A device's certificate must have the device's id as its common name.
-    ca: Option<String>,
-}
-
 /// Counts of the twins that match a group credential's id pattern and sites.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -120,19 +99,16 @@ fn credentials(rest: &RestState) -> Result<GroupCredentials, HttpProblem> {
     Ok(rest.cluster.cell()?.feature())
 }
 
-async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
+async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let credentials = credentials(&rest)?.list().await?.iter().map(described).collect();
     json(StatusCode::OK, &api::GroupCredentials { credentials })
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let name = definition_name(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["ids", "sites", "key", "ca"], "a group credential")?;
-    let credential =
-        GroupCredential { name, ids: ids(&given)?, sites: sites(&given)?, proof: proof(&given, rest.clock.wall())? };
+    let given: api::GroupCredentialPut = read_body(&request, payload).await?;
+    let sites = sites(given.sites.as_deref().unwrap_or_default())?;
+    let credential = GroupCredential { name, ids: ids(&given.ids)?, sites, proof: proof(&given, rest.clock.wall())? };
     for site in &credential.sites {
         if rest.cluster.registry()?.cell_of_site(site)?.is_none() {
             return Err(HttpProblem::rule("bad-sites", "/sites", format!("there is no site {site}: create it first")));
@@ -145,7 +121,6 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let name = definition_name(&request)?;
     if credentials(&rest)?.delete(name.clone()).await? {
         return Ok(HttpResponse::NoContent().finish());
@@ -154,7 +129,6 @@ async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
 }
 
 async fn count(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let name = definition_name(&request)?;
     let credentials = credentials(&rest)?;
     if !credentials.list().await?.iter().any(|credential| credential.name == name) {
@@ -173,10 +147,7 @@ fn not_found(name: &DefinitionName) -> HttpProblem {
     )
 }
 
-fn ids(given: &Members) -> Result<IdPattern, HttpProblem> {
-    let Some(text) = given.get("ids").and_then(Value::as_str) else {
-        return Err(HttpProblem::rule("missing-member", "/ids", "ids is required: a pattern such as \"fridge-*\""));
-    };
+fn ids(text: &str) -> Result<IdPattern, HttpProblem> {
     match IdPattern::parse(text) {
         Ok(pattern) if pattern.is_for_boxes() => Err("a group credential never admits the twin of a box".to_owned()),
         parsed => parsed,
@@ -184,33 +155,25 @@ fn ids(given: &Members) -> Result<IdPattern, HttpProblem> {
     .map_err(|detail| HttpProblem::rule("bad-pattern", "/ids", detail))
 }
 
-fn sites(given: &Members) -> Result<Vec<SiteId>, HttpProblem> {
-    let refused = || {
+fn sites(given: &[String]) -> Result<Vec<SiteId>, HttpProblem> {
+    if given.len() > GROUP_CREDENTIAL_SITES_MAX {
         let detail = format!("sites must be an array of at most {GROUP_CREDENTIAL_SITES_MAX} site ids");
-        HttpProblem::rule("bad-sites", "/sites", detail)
-    };
-    match given.get("sites") {
-        None | Some(Value::Null) => Ok(Vec::new()),
-        Some(Value::Array(sites)) if sites.len() <= GROUP_CREDENTIAL_SITES_MAX => sites
-            .iter()
-            .map(|site| parse_site(site.as_str().ok_or_else(refused)?).map_err(|problem| problem.at("/sites")))
-            .collect(),
-        Some(_) => Err(refused()),
+        return Err(HttpProblem::rule("bad-sites", "/sites", detail));
     }
+    given.iter().map(|site| id_at("/sites", site)).collect()
 }
 
-fn proof(given: &Members, now: WallTime) -> Result<GroupProof, HttpProblem> {
-    let member = |name: &str| given.get(name).filter(|value| **value != Value::Null);
-    match (member("key"), member("ca")) {
+fn proof(given: &api::GroupCredentialPut, now: WallTime) -> Result<GroupProof, HttpProblem> {
+    match (&given.key, &given.ca) {
         (Some(key), None) => {
-            let key = key.as_str().and_then(DeviceKey::from_base64);
+            let key = DeviceKey::from_base64(key);
             let key =
                 key.ok_or_else(|| HttpProblem::rule("bad-key", "/key", "key must be 16 to 64 bytes in base64"))?;
             Ok(GroupProof::Key(key.into_bytes()))
         }
         (None, Some(pem)) => {
-            let authority = authority_from_pem(pem.as_str().unwrap_or_default())
-                .map_err(|error| HttpProblem::rule("bad-certificate", "/ca", error))?;
+            let authority =
+                authority_from_pem(pem).map_err(|error| HttpProblem::rule("bad-certificate", "/ca", error))?;
             match describe_authority(&authority) {
                 (_, Some(expiry)) if expiry <= now => Err(HttpProblem::rule(
                     "certificate-expired",

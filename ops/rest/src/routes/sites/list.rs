@@ -45,7 +45,7 @@ routes! {
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["limit", "cursor", CONSISTENCY, PARTIAL])?;
+    let query = QueryParameters::of(&request)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let after = query.get("cursor").map(cursor).transpose()?;
     let is_paged = query.flag(PARTIAL)? == Some(true) || after.is_some();

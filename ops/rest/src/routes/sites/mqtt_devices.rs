@@ -7,18 +7,15 @@ use twin_api::sites as api;
 use twin_cluster::CredentialKind;
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayName, TwinId};
-use twin_core::value::{Members, Value};
 use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
 use twin_transports::auth::GatewayKey;
-use utoipa::ToSchema;
 
 use super::gateways::{audit_suffix, new_key};
 use crate::RestState;
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::request::typed::{id_at, read_body};
 use crate::route::routes;
 use crate::routing::authentication;
 use crate::routing::guard::audit_detail;
@@ -33,7 +30,7 @@ routes! {
             description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
                            earlier certificate. A deleted device's id gets a new random key, unless the request has `derivedKey` or a \
                            certificate. An expired certificate is refused with 422 (rule `certificate-expired`).",
-            request_body(content = PostBody, content_type = "application/json"),
+            request_body(content = api::MqttDevicePost, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = api::MqttDevice),
                 (status = 404, description = "Site not found"),
@@ -43,51 +40,22 @@ routes! {
     }
 }
 
-/// The request body for registering an MQTT device.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = MqttDevicePost)]
-pub(crate) struct PostBody {
-    /// The device's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
-    id: String,
-    /// A certificate as PEM. The device then authenticates with this certificate instead of a password or an earlier
-    /// certificate. Only the SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
-    #[schema(max_length = 65536)]
-    certificate: Option<String>,
-    /// If true, the device authenticates with the key that the cluster derives for it, instead of its previous
-    /// certificate or keys. The derived key of an id is always the same, so a deleted device with this id can sign in
-    /// again.
-    #[serde(rename = "derivedKey")]
-    derived_key: Option<bool>,
-    /// `disabled` disconnects the device and refuses all of its connections until it is `enabled` again. If absent, the
-    /// status is unchanged.
-    #[schema(pattern = "^(enabled|disabled)$")]
-    status: Option<String>,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;
-    let device = device_id(&given)?;
-    let key = new_key(given.get("certificate"), rest.clock.wall())?;
-    let is_disabled = authentication::is_disabled(&given)?;
+    let given: api::MqttDevicePost = read_body(&request, payload).await?;
+    let device: TwinId = id_at("/id", &given.id)?;
+    let key = new_key(given.certificate.as_deref(), rest.clock.wall())?;
+    let is_disabled = given.status.as_deref().map(authentication::is_disabled_status).transpose()?;
 
     let asked =
         is_disabled.map_or_else(String::new, |is_disabled| format!(", {}", authentication::status(is_disabled)));
     audit_detail(&request, format!("MQTT device {device}{}{asked}", audit_suffix(key)));
 
-    let proof = match (key, given.get("derivedKey")) {
-        (CredentialKind::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
-            Some(AuthenticationMethod::Certificate(sha256))
-        }
-        (CredentialKind::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
-        (CredentialKind::Secret, Some(Value::Bool(true))) => Some(AuthenticationMethod::DerivedKey),
-        (_, Some(_)) => {
-            let detail = "derivedKey must be true or false, and cannot be true together with a certificate";
+    let proof = match (key, given.derived_key == Some(true)) {
+        (CredentialKind::Certificate(sha256), false) => Some(AuthenticationMethod::Certificate(sha256)),
+        (CredentialKind::Secret, is_derived) => is_derived.then_some(AuthenticationMethod::DerivedKey),
+        (CredentialKind::Certificate(_), true) => {
+            let detail = "derivedKey cannot be true together with a certificate";
             return Err(HttpProblem::rule("bad-derived-key", "/derivedKey", detail));
         }
     };
@@ -126,15 +94,4 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let mut answer = json(StatusCode::OK, &body)?;
     answer.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
     Ok(answer)
-}
-
-/// Reads the required member `id` as a twin id.
-pub(crate) fn device_id(given: &Members) -> Result<TwinId, HttpProblem> {
-    match given.get("id") {
-        Some(Value::String(id)) => {
-            TwinId::new(id).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))
-        }
-        Some(_) => Err(HttpProblem::rule("not-a-string", "/id", "id must be a string")),
-        None => Err(HttpProblem::rule("missing-member", "/id", "id is required: the device's id")),
-    }
 }

@@ -10,15 +10,11 @@ use twin_api::sites as api;
 use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementReason, SiteView};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
-use twin_core::path::Path;
-use twin_core::value::Value;
 
 use super::bodies::place_body;
 use crate::RestState;
-use crate::request::body::members_at;
 use crate::request::document::{json, time};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::route::routes;
 
@@ -42,33 +38,16 @@ pub(crate) struct PlacementRequest {
 }
 
 /// Reads the member `place`.
-pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, HttpProblem> {
-    let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
-    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "`place`")?;
-
-    let text = |member: &str, what: &str| match given.get(member) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(HttpProblem::rule(
-            "not-a-string",
-            format!("/place/{member}"),
-            format!("`place` must give {what} as a string"),
-        )),
-    };
-    let cell = text("cell", "the cell name")?;
-    let reason = text("reason", "the reason")?;
-    let by = match given.get("auto") {
-        None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
-        Some(Value::Bool(true)) => PlacedBy::Default,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/place/auto", "auto must be true or false")),
-    };
-
-    match (&cell, &reason, by) {
+pub(crate) fn place(
+    api::PlacePut { cell, reason, auto }: &api::PlacePut,
+) -> Result<Option<PlacementRequest>, HttpProblem> {
+    let by = if *auto == Some(true) { PlacedBy::Default } else { PlacedBy::Pinned };
+    match (cell, reason, by) {
         (None, Some(_), PlacedBy::Pinned) => {
             Err(HttpProblem::rule("no-cell", "/place/cell", "place.reason requires place.cell"))
         }
         (None, None, PlacedBy::Pinned) => Ok(None),
-        _ => Ok(Some(PlacementRequest { cell, by, reason: reason.unwrap_or_default() })),
+        _ => Ok(Some(PlacementRequest { cell: cell.clone(), by, reason: reason.clone().unwrap_or_default() })),
     }
 }
 
@@ -103,7 +82,6 @@ fn distance_body(CellDistance { cell, leader, to_leader, to_voter }: CellDistanc
 }
 
 async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let PlacementExplanation { place, rule, detail, measured, distances } =
         rest.cluster.cell()?.auto_placement().explain_site(&site_id(&request)?).await?;
 

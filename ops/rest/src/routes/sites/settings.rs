@@ -3,26 +3,25 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use serde::Deserialize as _;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
-use twin_api::sites as api;
+use twin_api::{Patch, sites as api};
 use twin_automation_engine::{CalendarChange, ProfileChange};
 use twin_cluster::{
     ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome, SiteView,
 };
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
-use twin_core::path::Path;
-use twin_core::value::{Members, Value};
+use twin_core::value::Members;
 use utoipa::ToSchema;
 
-use super::bodies::{PutBody, site_body, site_copy_body};
+use super::bodies::{site_body, site_copy_body};
 use super::place::{apply_placement, place};
 use crate::RestState;
 use crate::limits::{
     COPY_CHECK_INTERVAL, FORWARD_RETRY_AFTER, REMOVAL_WAIT, REPLICA_CATCH_UP_TIMEOUT, TITLE_CHARS_MAX,
 };
-use crate::request::body::{AcceptedContentType, members, members_at, read_json};
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
@@ -30,6 +29,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::request::typed::read_body;
 use crate::route::routes;
 use crate::routing::auth::admitted;
 use crate::routing::guard::{audit_detail, audit_former};
@@ -52,7 +52,7 @@ routes! {
         openapi(
             tag = "sites", operation_id = "putSite",
             summary = "Creates or updates a site",
-            request_body(content = PutBody, content_type = "application/json"),
+            request_body(content = api::SitePut, content_type = "application/json"),
             responses(
                 (status = 200, description = "Changed", body = api::Site),
                 (status = 201, description = "Created", body = api::Site),
@@ -91,76 +91,53 @@ const KEYS: &str = "A client-chosen key that makes this write safe to retry. A r
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
-    if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
+    if let Some(copy) = StaleReadSource::asked(&QueryParameters::of(&request)?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_stale(&id)?)?)?));
     }
     json(StatusCode::OK, &site_body(&rest, rest.cluster.site(&id).await?)?)
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(
-        body.value,
-        &[
-            "title",
-            "tags",
-            "timeZone",
-            "calendar",
-            "enrolment",
-            "credentialConflict",
-            "systemAlarms",
-            "uplink",
-            "place",
-        ],
-        "a site",
-    )?;
+    let given: api::SitePut = read_body(&request, payload).await?;
 
-    let title = given.get("title").map(title).transpose()?;
-    let place = place(given.get("place"))?;
-    let mut profile = ProfileChange::parse(&given)?;
-    if let Some(calendar) = given.get("calendar") {
+    let title = given.title.map(|given| title(given.map(String::as_str))).transpose()?;
+    let place = given.place.as_ref().map(place).transpose()?.flatten();
+    let profile_members = profile_members(&given)?;
+    let mut profile = ProfileChange::parse(&profile_members)?;
+    if let Some(calendar) = profile_members.get("calendar") {
         let calendar =
             CalendarChange::parse(calendar, rest.cluster.name_of(&admitted(&rest, &request)?), rest.clock.wall())?;
         profile = Some(profile.unwrap_or_default().with_calendar(calendar));
     }
 
-    let uplink = match given.get("uplink") {
-        None | Some(Value::Null) => Members::new(),
-        Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "`uplink`")?,
-    };
-    let enrolment = one_of(
-        given.get("enrolment"),
-        ("not-an-enrolment", "enrolment"),
-        &[
-            ("registered", EnrolmentPolicy::Registered),
-            ("open", EnrolmentPolicy::Open),
-            ("list", EnrolmentPolicy::List),
-        ],
-    )?;
-    let conflict = one_of(
-        given.get("credentialConflict"),
-        ("not-a-policy", "credentialConflict"),
-        &[("replace", ConflictPolicy::Replace), ("deny-new", ConflictPolicy::DenyNew)],
-    )?;
-    let has_system_alarms =
-        one_of(given.get("systemAlarms"), ("not-a-policy", "systemAlarms"), &[("on", true), ("off", false)])?;
-    let one_uplink = one_of(uplink.get("mode"), ("not-a-mode", "uplink/mode"), &[("each", false), ("one", true)])?;
-    let pinned = uplink.get("proxy").map(proxy).transpose()?;
+    let enrolment = given.enrolment.map(|enrolment| match enrolment {
+        api::Enrolment::Registered => EnrolmentPolicy::Registered,
+        api::Enrolment::Open => EnrolmentPolicy::Open,
+        api::Enrolment::List => EnrolmentPolicy::List,
+    });
+    let conflict = given.credential_conflict.map(|conflict| match conflict {
+        api::CredentialConflict::Replace => ConflictPolicy::Replace,
+        api::CredentialConflict::DenyNew => ConflictPolicy::DenyNew,
+    });
+    let has_system_alarms = given.system_alarms.map(|alarms| alarms == api::SystemAlarms::On);
+    let uplink = given.uplink.as_ref().filter(|uplink| !uplink.mode.is_keep() || !uplink.proxy.is_keep());
+    let one_uplink = uplink.and_then(|uplink| uplink.mode.value()).map(|mode| *mode == api::UplinkMode::One);
+    let pinned = uplink.and_then(|uplink| uplink.proxy.map(proxy)).transpose()?;
 
+    // These texts are the idempotency fingerprint, which is stored.
     let mut asked = vec![format!("enrolment {enrolment:?}, credential conflict {conflict:?}")];
-    if !uplink.is_empty() {
+    if uplink.is_some() {
         asked.push(format!("one uplink {one_uplink:?}, proxy {pinned:?}"));
     }
     asked.extend(has_system_alarms.map(|is_on| format!("system alarms {is_on}")));
     asked.extend(title.iter().map(|title| format!("title {title}")));
     asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
-    asked.extend(describe_profile(&given));
+    asked.extend(describe_profile(&profile_members));
     let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
     let once = keyed(&request, "site 1", &asked)?;
-    audit_detail(&request, describe_request(&given));
+    audit_detail(&request, describe_request(&given, &profile_members));
 
     let asked_cell =
         place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
@@ -170,12 +147,13 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     // While a site is moving, only its placement can be changed. So skip writing the settings if `place` is the
     // request's only member.
     let before = rest.cluster.site(&id).await.ok();
-    let only_moves = once.is_none() && given.len() == 1 && place.is_some() && before.is_some();
+    let change = SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms };
+    let has_settings = change != SiteChange::default() || profile.is_some();
+    let only_moves = once.is_none() && !has_settings && place.is_some() && before.is_some();
     let before = before.map(|site| described(&rest, site)).transpose()?;
     let SiteChangeOutcome { created, replayed } = if only_moves {
         SiteChangeOutcome { created: false, replayed: false }
     } else {
-        let change = SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms };
         let outcome = rest.cluster.sites()?.put_site_once(&id, change, once.clone()).await;
         outcome.map_err(|refusal| rest.cluster.blame_cell(rest.cluster.id(), refusal.into()))?
     };
@@ -245,19 +223,24 @@ async fn assign_new_site(rest: &RestState, site: &SiteId, asked: Option<CellId>)
     Ok(())
 }
 
-/// Parses the display title of a site or gateway. Null gives an empty title.
-pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
-    let refused = |detail: String| HttpProblem::rule("title", "/title", detail);
-    let title = match given {
-        Value::Null => return Ok(String::new()),
-        Value::String(title) => title.trim(),
-        _ => return Err(refused("title must be a string or null".to_owned())),
-    };
+/// Checks and trims the display title of a site or gateway. Null gives an empty title.
+pub(crate) fn title(given: Option<&str>) -> Result<String, HttpProblem> {
+    let title = given.unwrap_or_default().trim();
     if title.chars().count() > TITLE_CHARS_MAX || title.chars().any(char::is_control) {
         let detail = format!("title must be a single line of at most {TITLE_CHARS_MAX} characters");
-        return Err(refused(detail).with_limit(TITLE_CHARS_MAX as u64));
+        return Err(HttpProblem::rule("title", "/title", detail).with_limit(TITLE_CHARS_MAX as u64));
     }
     Ok(title.to_owned())
+}
+
+/// Returns the members that belong to the site's profile, which has a parser of its own.
+fn profile_members(given: &api::SitePut) -> Result<Members, HttpProblem> {
+    let members = [("tags", &given.tags), ("timeZone", &given.time_zone), ("calendar", &given.calendar)];
+    let members: serde_json::Value = members
+        .into_iter()
+        .filter_map(|(name, patch)| Some((name, patch.map(|value| serde_json::json!(value))?)))
+        .collect();
+    Members::deserialize(members).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
 fn describe_profile(given: &Members) -> impl Iterator<Item = String> {
@@ -267,28 +250,25 @@ fn describe_profile(given: &Members) -> impl Iterator<Item = String> {
 }
 
 /// Describes a requested change of a site, for the audit log.
-fn describe_request(given: &Members) -> String {
-    let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
+fn describe_request(given: &api::SitePut, profile: &Members) -> String {
+    let json = serde_json::json!(given);
     let asked = [
-        ("title", given.get("title")),
-        ("enrolment", given.get("enrolment")),
-        ("credential conflict", given.get("credentialConflict")),
-        ("system alarms", given.get("systemAlarms")),
-        ("uplink", uplink("mode")),
-        ("proxy", uplink("proxy")),
-        ("cell", given.get("place").and_then(Value::as_object).and_then(|place| place.get("cell"))),
+        ("title", &json["title"]),
+        ("enrolment", &json["enrolment"]),
+        ("credential conflict", &json["credentialConflict"]),
+        ("system alarms", &json["systemAlarms"]),
+        ("uplink", &json["uplink"]["mode"]),
+        ("proxy", &json["uplink"]["proxy"]),
+        ("cell", &json["place"]["cell"]),
     ];
-    let mut asked = asked
-        .into_iter()
-        .filter_map(|(called, value)| match value? {
-            Value::Null => (called == "proxy").then(|| format!("{called} any")),
-            value => Some(format!("{called} {}", value.as_str()?)),
-        })
-        .collect::<Vec<_>>();
-    let is_auto =
-        given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
-    asked.extend(describe_profile(given));
-    asked.extend(is_auto.then(|| "automatic placement".to_owned()));
+    let has_any_proxy = given.uplink.as_ref().is_some_and(|uplink| uplink.proxy == Patch::Set(None));
+    let describe = |(called, value): (&str, &serde_json::Value)| {
+        let value = value.as_str().or((called == "proxy" && has_any_proxy).then_some("any"))?;
+        Some(format!("{called} {value}"))
+    };
+
+    let mut asked: Vec<_> = asked.into_iter().filter_map(describe).chain(describe_profile(profile)).collect();
+    asked.extend((json["place"]["auto"] == true).then(|| "automatic placement".to_owned()));
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }
 
@@ -303,7 +283,7 @@ pub(crate) struct RemovalBody<'a> {
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["cascade"])?;
+    let query = QueryParameters::of(&request)?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
@@ -326,34 +306,7 @@ pub(crate) async fn removed(rest: &RestState, removal: DeletionHandle, id: &str)
 }
 
 /// Parses `uplink.proxy`: the gateway that should hold the uplink, or `None` for no preference.
-fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
-    let refused = |detail: String| HttpProblem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
-    match value {
-        Value::Null => Ok(None),
-        value => {
-            let name = value.as_str().ok_or_else(|| refused("proxy must be a gateway name or null".into()))?;
-            GatewayName::new(name).map(Some).map_err(|error| refused(error.to_string()))
-        }
-    }
-}
-
-/// Parses an optional string member, and returns the value that `words` maps the string to.
-fn one_of<T: Copy>(
-    given: Option<&Value>,
-    (rule, name): (&str, &str),
-    words: &[(&str, T)],
-) -> Result<Option<T>, HttpProblem> {
-    let value = match given {
-        None | Some(Value::Null) => return Ok(None),
-        Some(value) => value,
-    };
-    if let Some((_, meaning)) = words.iter().find(|(word, _)| value.as_str() == Some(word)) {
-        return Ok(Some(*meaning));
-    }
-    let mut found = twin_core::json::to_compact(value);
-    if found.chars().count() > 40 {
-        found = format!("{}...", found.chars().take(40).collect::<String>());
-    }
-    let known: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
-    Err(HttpProblem::rule(rule, format!("/{name}"), format!("{name} must be {}, not {found}", known.join(" or "))))
+fn proxy(name: Option<&String>) -> Result<Option<GatewayName>, HttpProblem> {
+    let name = name.map(|name| GatewayName::new(name)).transpose();
+    name.map_err(|error| HttpProblem::rule("not-a-gateway", "/uplink/proxy", error.to_string()))
 }

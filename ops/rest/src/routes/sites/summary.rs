@@ -240,7 +240,7 @@ impl SiteSummaryBody {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "gatewayTitle", PARTIAL])?;
+    let query = QueryParameters::of(&request)?;
     query.flag(PARTIAL)?;
     let only = query.get("site").map(parse_site).transpose()?;
     let sought = query.get("gatewayTitle");

@@ -81,7 +81,7 @@ impl<'a> From<&'a RecordedAlarm> for AlarmBody<'a> {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let copy = StaleReadSource::asked(&QueryParameters::of(&request)?, &rest)?;
     let twin = twin_id(&request)?;
     let answer = match &copy {
         Some(copy) => Box::pin(copy.read(&twin, TwinCommand::ReadAlarms)).await?,

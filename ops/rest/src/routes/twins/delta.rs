@@ -48,7 +48,7 @@ pub(crate) struct DeltaBody<'a> {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["since", CONSISTENCY])?;
+    let query = QueryParameters::of(&request)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let twin = twin_id(&request)?;
     let Some(since) = query.number("since", 0..=i64::MAX as u64)? else {

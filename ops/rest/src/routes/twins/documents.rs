@@ -27,7 +27,6 @@ use crate::all_cells::PARTIAL;
 use crate::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::openapi::idempotency::TWIN_KEYS;
-use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
 use crate::request::conditional::precondition;
 use crate::request::document::{TwinBody, answer_bytes, answer_read, render, render_view};
@@ -81,7 +80,7 @@ routes! {
         openapi(
             tag = "twins", operation_id = "putTwin",
             summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
-            request_body(content = PutBody, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/TwinPut"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
                 (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
@@ -98,7 +97,7 @@ routes! {
         openapi(
             tag = "twins", operation_id = "patchTwin",
             summary = "Updates tags and desired with an RFC 7396 merge patch",
-            request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+            request_body(content((ref("#/components/schemas/TwinPatch") = "application/json"), (ref("#/components/schemas/TwinPatch") = "application/merge-patch+json"))),
             responses(
                 (status = 200, description = "The updated twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
                 (status = 404, description = "Twin not found"),
@@ -121,37 +120,6 @@ routes! {
             ),
         )
     }
-}
-
-/// The request body for creating or replacing a twin.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = TwinPut)]
-pub(crate) struct PutBody {
-    /// The site that the device belongs to. For a new twin, defaults to the token's site, or else `default`.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    site: Option<String>,
-    /// The tags; empty if absent.
-    #[schema(value_type = Option<SectionInput>)]
-    tags: (),
-    /// The desired properties; empty if absent.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
-}
-
-/// The request body of PATCH: an RFC 7396 merge patch of `tags` and `desired`.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = TwinPatch)]
-pub(crate) struct PatchBody {
-    /// A merge patch of `tags`; null clears all tags.
-    #[schema(value_type = Option<SectionInput>)]
-    tags: (),
-    /// A merge patch of `desired`; null clears all desired properties.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
 }
 
 /// A page of twins.
@@ -184,7 +152,7 @@ pub(crate) async fn document_of(
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY, PARTIAL])?;
+    let query = QueryParameters::of(&request)?;
     query.flag(PARTIAL)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;
@@ -192,9 +160,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let after = query.get("cursor").map(str::to_owned);
 
     if let Some(condition) = query.get("where") {
-        let question = ParsedQuery::parse_condition(condition).map_err(|error| bad_query_problem(&error))?;
-        let ask =
-            QueryRequest { question: Arc::new(question), site, after, is_azure_form: false, limit: limit as usize };
+        let query = ParsedQuery::parse_condition(condition).map_err(|error| bad_query_problem(&error))?;
+        let ask = QueryRequest { query: Arc::new(query), site, after, is_azure_form: false, limit: limit as usize };
         if rest.is_for_all_cells {
             let asking = CellQueryRequest::condition(condition, copy.is_some());
             let answer = Box::pin(ask_all_cells(&request, &rest, asking, &ask)).await?;
@@ -246,7 +213,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let copy = StaleReadSource::asked(&QueryParameters::of(&request)?, &rest)?;
     let twin = twin_id(&request)?;
     if let Some(copy) = copy {
         // Box this large future, so that it does not enlarge the future of every read.
@@ -346,7 +313,6 @@ pub(crate) async fn patch_with(
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     rest.cluster.call(&twin, TwinCommand::Delete { precondition }.by(author(&request)), REQUEST_BYTES).await?;

@@ -60,7 +60,7 @@ routes! {
                 ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
             ),
             responses(
-                (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+                (status = 200, description = "An endless stream of events", body = ref("#/components/schemas/StreamedEvent"), content_type = "text/event-stream"),
                 (status = 404, description = "Site not found"),
             ),
         )
@@ -77,7 +77,7 @@ routes! {
                 ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
             ),
             responses(
-                (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+                (status = 200, description = "An endless stream of events", body = ref("#/components/schemas/StreamedEvent"), content_type = "text/event-stream"),
                 (status = 404, description = "Twin not found"),
             ),
         )
@@ -88,21 +88,6 @@ routes! {
 /// merges the cells' streams consumes this event. After the prefix come the number of the site's previous cell and the
 /// id of that cell's last event.
 pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
-
-/// A server-sent event of an event stream.
-#[derive(ToSchema)]
-#[schema(as = StreamedEvent)]
-#[expect(dead_code, reason = "says what `write_event` and its like write")]
-pub(crate) struct StreamedEvent<'a> {
-    /// The kind of event.
-    event: &'a str,
-    /// The value to send as Last-Event-ID when reconnecting. A `lagged` event has no id.
-    id: Option<&'a str>,
-    /// The data as JSON: a `GatewayChange` for `gateway`, an object with `reason` and `eventsFollow` for `reset`, an
-    /// object with `missed` for `lagged`, and an `Event` otherwise.
-    #[schema(content_media_type = "application/json")]
-    data: &'a str,
-}
 
 /// The `data` of a twin event. The kind of event is in the `event` field.
 #[derive(Serialize, ToSchema)]
@@ -196,10 +181,7 @@ struct What<'a> {
 }
 
 async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let filter = EventFilter::of_all_with_condition(
-        &QueryParameters::read(&request, &["site", "prefix", "path", "where", "reports"])?,
-        &rest.cluster,
-    )?;
+    let filter = EventFilter::of_all_with_condition(&QueryParameters::of(&request)?, &rest.cluster)?;
     if rest.is_for_all_cells {
         let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
         return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
@@ -213,7 +195,7 @@ async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 }
 
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["path"])?;
+    let query = QueryParameters::of(&request)?;
     let twin = twin_id(&request)?;
     let filter = EventFilter::of_twin(Some(twin.clone()), &query)?;
     if rest.is_for_all_cells {

@@ -40,13 +40,13 @@ pub(crate) struct EventFilter {
 
 /// A condition on twins, with the cluster handle that is needed to read them.
 struct TwinCondition {
-    question: ParsedQuery,
+    parsed: ParsedQuery,
     cluster: ClusterAccess,
 }
 
 impl std::fmt::Debug for TwinCondition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.question.fmt(f)
+        self.parsed.fmt(f)
     }
 }
 
@@ -79,19 +79,19 @@ impl EventFilter {
 
     /// Parses the query parameters of a request for all twins' events, including `where`.
     pub(crate) fn of_all_with_condition(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
-        let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
-        let question = question.map_err(|error| bad_query_problem(&error))?;
+        let parsed = query.get("where").map(ParsedQuery::parse_condition).transpose();
+        let parsed = parsed.map_err(|error| bad_query_problem(&error))?;
         let is_supported = |field: &TwinField| {
             matches!(
                 field,
                 TwinField::DeviceId | TwinField::Site | TwinField::Gateway | TwinField::Section(SectionKind::Tags, _)
             )
         };
-        if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_supported)) {
+        if parsed.as_ref().is_some_and(|parsed| !parsed.fields().iter().all(is_supported)) {
             let detail = "an event stream's `where` can use only deviceId, site, gateway and tags; use `path` to follow a property";
             return Err(HttpProblem::bad_request("bad-question", detail));
         }
-        let condition = question.map(|question| TwinCondition { question, cluster: cluster.clone() });
+        let condition = parsed.map(|parsed| TwinCondition { parsed, cluster: cluster.clone() });
         Ok(Self { condition, ..Self::of_all(query)? })
     }
 
@@ -136,7 +136,7 @@ impl EventFilter {
     /// Whether the twin currently matches the condition, if there is one. Returns `true` if that cannot be determined,
     /// such as for a deleted or unreadable twin. Does blocking I/O.
     pub(crate) fn concerns(&self, twin: &TwinId, site: &SiteId) -> bool {
-        let holds = |condition: &TwinCondition| condition.cluster.may_concern(&condition.question, twin, site);
+        let holds = |condition: &TwinCondition| condition.cluster.may_concern(&condition.parsed, twin, site);
         self.condition.as_ref().is_none_or(holds)
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     fn filter(query: &str) -> Result<EventFilter, &'static str> {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
-        let query = QueryParameters::read(&request, &["site", "prefix", "path", "reports"]).unwrap();
+        let query = QueryParameters::of(&request).unwrap();
         EventFilter::of_all(&query).map_err(|problem| problem.code())
     }
 

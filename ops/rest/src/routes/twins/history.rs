@@ -127,7 +127,7 @@ pub(crate) fn author(request: &HttpRequest) -> Arc<Author> {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let copy = StaleReadSource::asked(&QueryParameters::of(&request)?, &rest)?;
     let twin = twin_id(&request)?;
     let entries = match &copy {
         Some(_) => rest.cluster.history_stale(&twin).await?,

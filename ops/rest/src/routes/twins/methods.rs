@@ -1,7 +1,8 @@
 //! `/api/v1/twins/{id}/methods/{name}`: calls a method on the device, at most once.
 
-use std::ops::RangeInclusive;
+use serde::de::IgnoredAny;
 use std::time::Duration;
+use twin_api::twins as api;
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -13,18 +14,17 @@ use twin_cluster::{IdempotentCallAnswer, MethodCall};
 use twin_core::ids::TwinId;
 use twin_core::json::{parse, to_compact};
 use twin_core::payload::Payload as SentPayload;
-use twin_core::value::{Number, Value};
 use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
-use crate::request::body::{AcceptedContentType, malformed, members, read_text};
+use crate::request::body::{AcceptedContentType, malformed, read_text};
 use crate::request::call_body::split;
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::{method_name, twin_id};
+use crate::request::typed::{decode, seconds};
 use crate::route::routes;
 
 routes! {
@@ -34,7 +34,7 @@ routes! {
             tag = "twins", operation_id = "callMethod",
             summary = "Calls a method on the device and waits for the response",
             params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
-            request_body(content = CallBody, content_type = "application/json"),
+            request_body(content = api::MethodCall, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device responded", body = AnswerBody<'_>),
                 (status = 404, description = "Twin not found, or the device's gateway has no such method"),
@@ -50,20 +50,6 @@ const KEYS: &str = "A client-chosen key that makes this call safe to retry: the 
      progress, or gets its outcome: the device's response (with a payload of up to 1,024 bytes), or 504 `outcome-unknown`. A call \
      that never reached the device is not recorded. `timeoutSeconds` may differ between attempts. A twin keeps eight keys for calls \
      in addition to those for writes, each for at least five minutes";
-
-/// A method call.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = MethodCall)]
-pub(crate) struct CallBody {
-    /// Passed verbatim to the device's handler. If absent, the payload is null, or an empty message over MQTT.
-    #[schema(value_type = Option<serde_json::Value>)]
-    payload: (),
-    /// How long to wait for the device's response, in seconds; 30 by default.
-    #[schema(minimum = 1, maximum = 300)]
-    timeout_seconds: Option<f64>,
-}
 
 /// A device's response to a method call.
 #[derive(Serialize, ToSchema)]
@@ -86,14 +72,11 @@ pub(crate) async fn call(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     let method = method_name(&request)?;
     let body = read_text(&request, payload, AcceptedContentType::Json).await?;
     let value = parse(&body, "the body").map_err(|error| malformed(&error))?;
-    let mut given = members(value, &["payload", "timeoutSeconds"], "a method call")?;
-    let range = METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX;
-    let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", range)?.unwrap_or(METHOD_TIMEOUT_DEFAULT);
+    let timeout = method_timeout(decode::<api::MethodCall<IgnoredAny>>(&value)?.timeout_seconds)?;
     let (_, payload) = split(&body)?;
     call_device(
         &request,
@@ -134,42 +117,7 @@ pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, HttpProblem> {
     RawValue::from_string(payload.to_text()).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
-/// Parses the body's member `name` as a duration in seconds, which must be within `range`.
-pub(crate) fn seconds(
-    given: Option<Value>,
-    name: &str,
-    range: RangeInclusive<Duration>,
-) -> Result<Option<Duration>, HttpProblem> {
-    let seconds = match given {
-        None | Some(Value::Null) => return Ok(None),
-        Some(Value::Number(Number::Integer(seconds))) => seconds as f64,
-        Some(Value::Number(Number::Float(seconds))) => seconds,
-        Some(_) => {
-            let detail = format!("{name} must be a number of seconds");
-            return Err(HttpProblem::rule("not-a-number", format!("/{name}"), detail));
-        }
-    };
-    let min = range.start().as_secs_f64();
-    let max = range.end().as_secs_f64();
-    if !(min..=max).contains(&seconds) {
-        let detail = format!("{name} must be from {min} to {max}, not {seconds}");
-        return Err(HttpProblem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
-    }
-    Ok(Some(Duration::from_secs_f64(seconds)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn method_timeout_must_be_from_1_to_300_seconds() {
-        let timeout = |given| seconds(given, "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);
-        assert_eq!(timeout(None).unwrap(), None);
-        assert_eq!(timeout(Some(1.into())).unwrap(), Some(Duration::from_secs(1)));
-        assert_eq!(timeout(Some(2.5.into())).unwrap(), Some(Duration::from_millis(2500)));
-        for bad in [Value::from(0), 301.into(), (-1).into(), 0.5.into(), "30".into(), true.into()] {
-            assert!(timeout(Some(bad.clone())).is_err(), "{bad:?}");
-        }
-    }
+/// Converts a method call's member `timeoutSeconds`.
+pub(crate) fn method_timeout(given: Option<f64>) -> Result<Duration, HttpProblem> {
+    Ok(seconds("timeoutSeconds", given, METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX)?.unwrap_or(METHOD_TIMEOUT_DEFAULT))
 }

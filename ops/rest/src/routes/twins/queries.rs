@@ -7,30 +7,27 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, HeaderValue};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
-use twin_api::MissingCell;
+use twin_api::twins as api;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_core::value::{Number, Value};
 use twin_core::view::TwinView;
 use twin_query::limits::ANSWER_BYTES_MAX;
 use twin_query::{ParsedQuery, QueriedCollection, QueryParseError, QueryResultError, ScanScope};
 use twin_query_engine::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::all_cells::PARTIAL;
 use crate::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 use crate::azure::ask_device_jobs;
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX};
-use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::departure::{client_left, has_gone};
 use crate::request::document::{ConnectionState, render, render_view};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::request::typed::{in_range, read_body};
 use crate::response_memory::{answer_slot, counted_response};
 use crate::route::routes;
 use crate::routing::forward::{wanted_part, wanted_site};
@@ -50,105 +47,34 @@ routes! {
                 ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
                 ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
             ),
-            request_body(content = QueryBody, content_type = "application/json"),
-            responses((status = 200, description = "The result, or one page of it", body = AnswerBody)),
+            request_body(content = api::QueryInput, content_type = "application/json"),
+            responses((status = 200, description = "The result, or one page of it", body = ref("#/components/schemas/QueryAnswer"))),
         )
     }
 }
 
-/// A query request.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-#[schema(as = QueryInput)]
-pub(crate) struct QueryBody {
-    /// The query, `SELECT … FROM devices …`; docs/queries.md describes the language.
-    #[schema(
-        min_length = 1,
-        max_length = 8192,
-        example = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site"
-    )]
-    query: String,
-    /// Maximum number of rows per page; 1000 by default. Grouped and ordered results are not paginated.
-    #[schema(minimum = 1, maximum = 1000)]
-    limit: Option<u64>,
-    /// `next` from the previous page.
-    #[schema(max_length = 512)]
-    cursor: Option<String>,
-}
-
-/// A query result, or one page of it.
-#[derive(Serialize, ToSchema)]
-#[schema(as = QueryAnswer)]
-#[allow(dead_code, reason = "documents what is written by hand")]
-pub(crate) struct AnswerBody {
-    /// The column names, in query order; absent for `SELECT *`.
-    #[schema(required = false)]
-    columns: Vec<String>,
-    /// The rows: for `SELECT *`, twins as returned by `GET /api/v1/twins/{id}`; otherwise the selected values by name.
-    /// Missing values are omitted.
-    #[schema(value_type = Vec<Object>)]
-    items: (),
-    /// Cursor for the next page, which may be an empty page; null on the last page.
-    next: Option<String>,
-    /// The unavailable cells whose data is missing from the result of a request with `partial`. Absent if no cell is
-    /// missing.
-    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    missing: Vec<MissingCell>,
-}
-
 async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let parameters = QueryParameters::read(&request, &[CONSISTENCY, PARTIAL])?;
+    let parameters = QueryParameters::of(&request)?;
     parameters.flag(PARTIAL)?;
     let copy = StaleReadSource::asked(&parameters, &rest)?;
 
-    let mut given = members(
-        read_json(&request, payload, AcceptedContentType::Json).await?.value,
-        &["query", "limit", "cursor"],
-        "a query request",
-    )?;
-    let Some(Value::String(text)) = given.remove("query") else {
-        let detail = "query is required and must be a string: SELECT … FROM devices …";
-        return Err(HttpProblem::rule("missing-member", "/query", detail));
-    };
-    let question = match wanted_part(&request) {
+    let api::QueryInput { query: text, limit, cursor: after } = read_body(&request, payload).await?;
+    let query = match wanted_part(&request) {
         Some(CONDITION) => ParsedQuery::parse_condition(&text),
         _ => ParsedQuery::parse(&text),
     };
-    let question = question.map_err(|error| bad_query_problem(&error).at("/query"))?;
+    let query = query.map_err(|error| bad_query_problem(&error).at("/query"))?;
 
-    let limit = match given.remove("limit") {
-        None | Some(Value::Null) => PAGE_LIMIT_MAX,
-        Some(Value::Number(Number::Integer(limit))) if (1..=PAGE_LIMIT_MAX.cast_signed()).contains(&limit) => {
-            limit.cast_unsigned()
-        }
-        Some(_) => {
-            let detail = format!("limit must be an integer from 1 to {PAGE_LIMIT_MAX}");
-            return Err(HttpProblem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
-        }
-    };
-    let after = match given.remove("cursor") {
-        None | Some(Value::Null) => None,
-        Some(Value::String(cursor)) => Some(String::from(cursor)),
-        Some(_) => {
-            return Err(HttpProblem::rule(
-                "not-a-string",
-                "/cursor",
-                "cursor must be a string (`next` from the previous page)",
-            ));
-        }
-    };
+    let limit = in_range("limit", limit, 1..=PAGE_LIMIT_MAX)?.unwrap_or(PAGE_LIMIT_MAX);
 
-    let question = Arc::new(question);
-    let ask =
-        QueryRequest { question: question.clone(), site: None, after, is_azure_form: false, limit: limit as usize };
+    let query = Arc::new(query);
+    let ask = QueryRequest { query: query.clone(), site: None, after, is_azure_form: false, limit: limit as usize };
     if wanted_part(&request).is_some() {
         let part = part_of_answer(&request, &rest, copy.as_ref(), ask.clone()).await?;
         return write_part(part, &ask, |row| render_row(&rest, copy.as_ref(), row));
     }
 
-    let columns: Vec<&str> = question.columns().collect();
+    let columns: Vec<&str> = query.columns().collect();
     let mut body = vec![b'{'];
     if !columns.is_empty() {
         body.extend_from_slice(b"\"columns\":");
@@ -162,8 +88,8 @@ async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
         Ok::<_, HttpProblem>(response)
     };
 
-    if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
-        let answer = ask_all_cells(&request, &rest, CellQueryRequest::question(&text, copy.is_some()), &ask).await?;
+    if rest.is_for_all_cells && query.collection() != QueriedCollection::Jobs {
+        let answer = ask_all_cells(&request, &rest, CellQueryRequest::query(&text, copy.is_some()), &ask).await?;
         answer.write_page("items", &mut body)?;
         return Ok(answer.staleness.tell(no_store(body)?));
     }
@@ -192,7 +118,7 @@ pub(crate) async fn run_query(
     ask: QueryRequest,
 ) -> Result<QueryPage, HttpProblem> {
     check_cursor(&ask)?;
-    match ask.question.collection() {
+    match ask.query.collection() {
         QueriedCollection::Devices => {}
         QueriedCollection::Jobs => {
             let _slot = answer_slot(rest, None, false).await?;
@@ -233,7 +159,7 @@ async fn slot_unless_scan(
     is_stale: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
     let has_site = ask.site.is_some() || rest.cluster.is_limited();
-    if !has_site && matches!(ask.question.reach(), ScanScope::All | ScanScope::Prefix(_)) {
+    if !has_site && matches!(ask.query.reach(), ScanScope::All | ScanScope::Prefix(_)) {
         return Ok(None);
     }
     answer_slot(rest, Some(rest.cluster.id()), is_stale).await.map(Some)

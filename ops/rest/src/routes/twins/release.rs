@@ -9,7 +9,6 @@ use crate::limits::REQUEST_BYTES;
 use crate::request::body::bodiless;
 use crate::request::conditional::unconditional;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::route::routes;
 
@@ -26,7 +25,6 @@ routes! {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     unconditional(&request, "releasing a device")?;
     bodiless(payload, "a release").await?;
     rest.cluster.call(&twin_id(&request)?, TwinCommand::Release, REQUEST_BYTES).await?;

@@ -15,8 +15,6 @@ use super::steer::{WriteOptions, steer};
 use super::wait::describe_wait;
 use crate::RestState;
 use crate::openapi::idempotency::TWIN_KEYS;
-use crate::openapi::section_schema::SECTION_INPUT;
-use crate::openapi::section_schema::ValueInput;
 use crate::request::body::{AcceptedContentType, read_json, without_reserved};
 use crate::request::conditional::precondition;
 use crate::request::document::{TwinBody, answer_read};
@@ -51,7 +49,7 @@ routes! {
         openapi(
             tag = "sections", operation_id = "put{Section}{Property}",
             summary = "Replaces this section of a twin, or a property in it",
-            request_body(content = ValueInput, content_type = "application/json"),
+            request_body(content = twin_api::ValueInput, content_type = "application/json"),
             responses(
                 (status = 200, description = "The updated twin", body = TwinBody<'_>),
                 (status = 404, description = "Twin not found"),
@@ -67,7 +65,7 @@ routes! {
         openapi(
             tag = "sections", operation_id = "patch{Section}{Property}",
             summary = "Updates this section of a twin, or a property in it, with an RFC 7396 merge patch",
-            request_body(content((ValueInput = "application/json"), (ValueInput = "application/merge-patch+json"))),
+            request_body(content((twin_api::ValueInput = "application/json"), (twin_api::ValueInput = "application/merge-patch+json"))),
             responses(
                 (status = 200, description = "The updated twin", body = TwinBody<'_>),
                 (status = 404, description = "Twin not found"),
@@ -115,7 +113,7 @@ fn takes_section(operation: &mut Operation) {
     let Some(RefOr::T(body)) = &mut operation.request_body else { return };
     for content in body.content.values_mut() {
         if let RefOr::T(content) = content {
-            content.schema = Some(Ref::from_schema_name(SECTION_INPUT).into());
+            content.schema = Some(Ref::from_schema_name(<twin_api::SectionInput as utoipa::ToSchema>::name()).into());
         }
     }
 }
@@ -172,7 +170,7 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let copy = StaleReadSource::asked(&QueryParameters::of(&request)?, &rest)?;
     let twin = twin_id(&request)?;
     let section = SectionName::of(&request)?;
     let path = section_path(&request)?;

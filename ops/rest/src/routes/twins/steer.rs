@@ -33,7 +33,7 @@ pub(crate) struct WriteOptions {
 impl WriteOptions {
     /// Reads the request's query parameters and idempotency key.
     pub(crate) fn read(request: &HttpRequest) -> Result<Self, HttpProblem> {
-        let query = QueryParameters::read(request, &["wait", "timeout", AGAIN])?;
+        let query = QueryParameters::of(request)?;
         let is_again = query.flag(AGAIN)?.unwrap_or(false);
         Ok(Self { wait: WaitRequest::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
     }

@@ -16,18 +16,15 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use super::history::author;
 use crate::RestState;
 use crate::limits::REQUEST_BYTES;
-use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{AcceptedContentType, members, members_at, read_json, without_reserved};
 use crate::request::conditional::{precondition_of_text, unconditional};
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
@@ -38,7 +35,7 @@ routes! {
             tag = "twins", operation_id = "transact",
             summary = "Patches up to 32 twins of one site atomically",
             description = "All patches are committed in one log entry, or none is. The `pointer` of an error names the twin that caused it.",
-            request_body(content = Transaction, content_type = "application/json"),
+            request_body(content = ref("#/components/schemas/Transaction"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Committed", body = api::Transacted),
                 (status = 404, description = "A twin does not exist, or is not in the site of the twin with the lowest id"),
@@ -52,34 +49,7 @@ routes! {
 const KEYS: &str = "A client-chosen key that makes this transaction safe to retry. A retry has no further effect, and gets a response with \
      `Idempotency-Replayed: true` and an empty `twins`. The twin with the lowest id keeps the key, as one of its eight for writes";
 
-/// The request body of a transaction.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Transaction {
-    /// The patches, by twin id. The ids must name 1 to 32 existing twins of the same site.
-    twins: BTreeMap<String, TransactionPatch>,
-}
-
-/// An RFC 7396 merge patch of one twin. A patch that has only `ifMatch` does not change its twin, but acts as a
-/// precondition of the transaction.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct TransactionPatch {
-    /// A merge patch of `desired`; null clears all desired properties.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
-    /// A merge patch of `tags`; null clears all tags.
-    #[schema(value_type = Option<SectionInput>)]
-    tags: (),
-    /// Works like the `If-Match` header: one or more etags, or `*`.
-    #[schema(value_type = String, required = false)]
-    if_match: Option<String>,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
     unconditional(&request, "a transaction")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let mut key = keyed(&request, "transaction 1", &[to_compact(&body.value).as_str()])?;

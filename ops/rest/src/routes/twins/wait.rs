@@ -413,7 +413,7 @@ mod tests {
 
     fn read(query: &str) -> Result<Option<WaitRequest>, &'static str> {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
-        let query = QueryParameters::read(&request, &["wait", "timeout"]).map_err(|problem| problem.code())?;
+        let query = QueryParameters::of(&request).map_err(|problem| problem.code())?;
         WaitRequest::read(&query).map_err(|problem| problem.code())
     }
 

@@ -45,11 +45,11 @@ pub(crate) struct CellRequest {
 }
 
 /// Value of [`PART_HEADER`] that asks a cell for its partial result of a query.
-pub(crate) const QUESTION: &str = "question";
+pub(crate) const QUERY_PART: &str = "question";
 
 impl CellRequest {
     fn is_query(&self) -> bool {
-        self.headers.iter().any(|(name, value)| *name == PART_HEADER && value == QUESTION)
+        self.headers.iter().any(|(name, value)| *name == PART_HEADER && value == QUERY_PART)
     }
 }
 

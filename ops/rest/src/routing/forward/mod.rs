@@ -28,7 +28,7 @@ mod span;
 pub(crate) use ask::{ask, fetch};
 pub(crate) use bodies::ForwardedResponseBody;
 pub(crate) use cell::{
-    CellAnswer, CellFailure, CellRequest, QUESTION, ask_cell, ask_cell_once, cell_query_interrupted, unavailable,
+    CellAnswer, CellFailure, CellRequest, QUERY_PART, ask_cell, ask_cell_once, cell_query_interrupted, unavailable,
     wanted_part, wanted_site,
 };
 pub(crate) use heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};

@@ -2,7 +2,7 @@
 
 use twin_api::automation::{AlarmTest, RouteStep};
 use twin_automation::{OFFLINE_ALARM, SENSOR_ALARM};
-use twin_client::limits::QUESTION_TIMEOUT;
+use twin_client::limits::QUERY_TIMEOUT;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
@@ -14,7 +14,7 @@ use crate::table::{TextTable, printable};
 /// steps, and fails unless every delivery succeeds.
 pub(super) fn run(client: &Client, output: ResultPrinter, twin: &str, sends: bool) -> Result<(), CommandError> {
     let path = ApiPath::new("twins").segment(twin)?.segment("alarm-test")?.query_if("send", sends.then_some("true"));
-    let response = client.ask(Request::new(Method::POST, path).wait_longer(QUESTION_TIMEOUT))?;
+    let response = client.ask(Request::new(Method::POST, path).wait_longer(QUERY_TIMEOUT))?;
     let test: AlarmTest = response.read()?;
 
     if output.json {

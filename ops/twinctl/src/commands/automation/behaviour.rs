@@ -5,7 +5,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use twin_api::automation::CallReply;
+use twin_api::automation::{CallReply, MessageInput};
 use twin_client::{ApiPath, BehaviourLogLine, BehaviourTest, Definition, DefinitionKind, Key, Method, Request};
 
 use super::code_file::{self, CodeFile};
@@ -119,7 +119,7 @@ pub(in crate::commands) fn run(
         BehaviourCommand::Call { twin, name, payload, idempotency_key } => {
             let payload = parse("the payload", payload.as_deref().unwrap_or("null"))?;
             let request = Request::new(Method::POST, of_twin(&twin, "calls")?.segment(&name)?)
-                .json(json!({ "payload": payload }));
+                .json_of(&MessageInput { payload: Some(payload) });
             let response = client
                 .retrying_for(CALL_RETRY_TIME)
                 .ask(request.key(&idempotency_key.map_or(Key::Generated, Key::Given)))?;
@@ -128,7 +128,8 @@ pub(in crate::commands) fn run(
         BehaviourCommand::Send { twin, name, payload, idempotency_key } => {
             let payload = parse("the payload", payload.as_deref().unwrap_or("null"))?;
             let request = Request::new(Method::POST, of_twin(&twin, "messages")?.segment(&name)?);
-            let response = client.ask(keyed(request.json(json!({ "payload": payload })), idempotency_key)?)?;
+            let response =
+                client.ask(keyed(request.json_of(&MessageInput { payload: Some(payload) }), idempotency_key)?)?;
             report(output, &response.body, &format!("message {name} to {twin}: accepted"))
         }
     }

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use serde_json::{Value, json};
-use twin_client::limits::QUESTION_TIMEOUT;
+use twin_client::limits::QUERY_TIMEOUT;
 use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest, Series, SinkTest};
 
 use super::pem_files::with_pem_files;
@@ -78,7 +78,7 @@ pub(in crate::commands) fn rule(
 
 fn test_rule(client: &Client, name: &str, body: &str) -> Result<SuccessResponse, CommandError> {
     let request = Request::new(Method::POST, RULE.path(name)?.segment("test")?).json(body).only_reads();
-    client.ask(request.wait_longer(QUESTION_TIMEOUT))
+    client.ask(request.wait_longer(QUERY_TIMEOUT))
 }
 
 /// Returns a warning if a rule currently cannot fire for any twin, which may indicate a typo.
@@ -199,7 +199,7 @@ pub(in crate::commands) fn sink(
     command: SinkCommand,
 ) -> Result<(), CommandError> {
     let post = |name: &str, action| {
-        client.ask(Request::new(Method::POST, SINK.path(name)?.segment(action)?).wait_longer(QUESTION_TIMEOUT))
+        client.ask(Request::new(Method::POST, SINK.path(name)?.segment(action)?).wait_longer(QUERY_TIMEOUT))
     };
 
     match command {
@@ -336,7 +336,7 @@ fn edit(
     is_agreed: bool,
     request: impl Fn(ApiPath) -> Request,
 ) -> Result<SuccessResponse, CommandError> {
-    match client.ask(request(path.clone()).wait_longer(QUESTION_TIMEOUT)) {
+    match client.ask(request(path.clone()).wait_longer(QUERY_TIMEOUT)) {
         Err(CommandError::Refused(problem)) if problem.is("loses-coverage") && is_agreed => {
             client.ask(request(path.query("discard", "coverage")))
         }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::Value;
+use twin_api::twins::QueryInput;
 use twin_client::{ApiPath, DefinitionKind, Method, Request};
 
 use crate::client::Client;
@@ -64,6 +65,8 @@ pub(super) fn count_twins(client: &Client, condition: &str) -> Result<u64, Comma
 }
 
 fn ask(client: &Client, query: &str) -> Result<Value, CommandError> {
-    let request = Request::new(Method::POST, ApiPath::new("query")).json(json!({ "query": query })).only_reads();
+    let request = Request::new(Method::POST, ApiPath::new("query"))
+        .json_of(&QueryInput { query: query.to_owned(), ..QueryInput::default() })
+        .only_reads();
     Ok(client.ask(request)?.read::<Value>()?["items"].take())
 }

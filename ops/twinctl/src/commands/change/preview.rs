@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 use twin_api::changes::{ChangeWaveSize, Suggestion};
-use twin_client::limits::QUESTION_TIMEOUT;
+use twin_client::limits::QUERY_TIMEOUT;
 use twin_client::{ApiPath, Method, Request, SectionDiff};
 
 use super::counted;
@@ -61,7 +61,7 @@ pub(super) fn count(client: &Client, body: &str) -> Result<Preview, CommandError
 }
 
 fn ask(client: &Client, path: ApiPath, body: &str) -> Result<SuccessResponse, CommandError> {
-    let request = Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
+    let request = Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUERY_TIMEOUT);
     client.ask(request).inspect(SuccessResponse::print_warnings)
 }
 

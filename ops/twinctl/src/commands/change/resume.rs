@@ -7,7 +7,7 @@ use super::view::describe;
 use super::{counted, path_of};
 use crate::client::Client;
 use crate::failure::CommandError;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 
 /// The two commands that let a paused change continue.
@@ -26,7 +26,7 @@ pub(super) fn run(
     asks: bool,
 ) -> Result<(), CommandError> {
     let before =
-        client.ask(Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT)).and_then(|answer| answer.read::<Change>());
+        client.ask(Request::get(path_of(id)?).wait_longer(QUERY_TIMEOUT)).and_then(|answer| answer.read::<Change>());
     let shown_wave = before.as_ref().ok().map(|change| change.wave.to_string());
     match before {
         Ok(change) => {

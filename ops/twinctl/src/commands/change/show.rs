@@ -8,7 +8,7 @@ use super::view::{cells, columns, describe, prefetched_in, progress_of_waves};
 use crate::client::Client;
 use crate::commands::raw_items;
 use crate::failure::CommandError;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::QUERY_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
@@ -32,7 +32,7 @@ pub(super) fn list(client: &Client, output: ResultPrinter) -> Result<(), Command
 /// Shows one change with its counts.
 pub(super) fn one(client: &Client, output: ResultPrinter, id: &str, by_site: bool) -> Result<(), CommandError> {
     let path = if by_site { path_of(id)?.query("by", "site") } else { path_of(id)? };
-    let answer = client.ask(Request::get(path).wait_longer(QUESTION_TIMEOUT))?;
+    let answer = client.ask(Request::get(path).wait_longer(QUERY_TIMEOUT))?;
     let change: Change = answer.read()?;
     if output.json {
         return output::line(&answer.body);

@@ -1,9 +1,8 @@
 //! `twinctl change start`
 
-use serde::Serialize;
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
-use twin_api::changes::Change;
+use twin_api::changes::{Change, ChangeHalt, ChangeInput, ChangeMethod, ChangeNext, ChangeWave};
 use twin_client::{ApiPath, Method, Request};
 
 use super::list::ListFile;
@@ -18,97 +17,44 @@ use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// The request body. Patches are sent verbatim.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct StartChangeRequest<'a> {
-    id: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    r#where: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    list: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    desired: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tags: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    method: Option<MethodCallBody<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    start_at: Option<&'a str>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    waves: Vec<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    halt: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    at_least: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    settle: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    soak: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    approve: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prefetch: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    applied_if: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failed_if: Option<&'a str>,
-}
-
-/// The device method call in a request body.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct MethodCallBody<'a> {
-    name: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeout_seconds: Option<u64>,
-}
-
-impl StartChangeRequest<'_> {
-    fn to_json(&self) -> Result<String, CommandError> {
-        serde_json::to_string(self).map_err(|error| CommandError::Usage(error.to_string()))
-    }
-}
+type StartChangeRequest = ChangeInput<Box<RawValue>>;
 
 /// Carries out `twinctl change start`.
 pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArgs) -> Result<(), CommandError> {
-    let patch = |given: &Option<String>| given.as_deref().map(json_text).transpose();
+    let patch = |given: &Option<String>| given.as_deref().map(body::verbatim).transpose();
     let mut waves = start.waves.iter().map(|wave| read_wave(wave)).collect::<Result<Vec<_>, _>>()?;
-    let rest = json!({"percent": 100});
-    if waves.last().is_some_and(|last| last["percent"].as_f64() != Some(100.0)) {
-        waves.push(rest);
+    if waves.last().is_some_and(|last| last.percent != Some(100.0)) {
+        waves.push(ChangeWave::of_percent(100.0));
     }
+    let wave_count = waves.len();
 
     let payload = patch(&start.payload)?;
     let request = StartChangeRequest {
-        id: &start.id,
-        r#where: start.condition.as_deref(),
+        id: start.id.clone(),
+        r#where: start.condition.clone(),
         list: (start.from.is_some() || start.template.is_some()).then_some(true),
         desired: patch(&start.desired)?,
         tags: patch(&start.tags)?,
-        method: start.method.as_deref().map(|name| MethodCallBody {
+        method: start.method.clone().map(|name| ChangeMethod {
             name,
             payload,
-            timeout_seconds: start.method_timeout,
+            timeout_seconds: start.method_timeout.map(|seconds| seconds as f64),
         }),
-        start_at: start.at.as_deref(),
-        waves,
-        next: start.next.map(|percent| json!({"appliedPercent": percent})),
-        halt: start.halt.map(|percent| json!({"rejectedPercent": percent})),
+        start_at: start.at.clone(),
+        waves: (wave_count > 0).then_some(waves),
+        next: start.next.map(|applied_percent| ChangeNext { applied_percent }),
+        halt: start.halt.map(|rejected_percent| ChangeHalt { rejected_percent }),
         at_least: start.at_least,
         settle: start.settle.map(|seconds| format!("PT{seconds}S")),
         soak: start.soak.filter(|seconds| *seconds > 0).map(|seconds| format!("PT{seconds}S")),
         approve: start.approve.then_some(true),
         prefetch: start.prefetch.map(|seconds| format!("PT{seconds}S")),
-        applied_if: start.applied_if.as_deref(),
-        failed_if: start.failed_if.as_deref(),
+        applied_if: start.applied_if.clone(),
+        failed_if: start.failed_if.clone(),
     };
 
-    let waves = (!request.waves.is_empty()).then(|| json!(request.waves).to_string());
-    let body = request.to_json()?;
+    let waves = request.waves.as_ref().map(|waves| json!(waves).to_string());
+    let body = serde_json::to_string(&request).map_err(|error| CommandError::Usage(error.to_string()))?;
     let prices = start.from.as_deref().map(|file| ListFile::open(file, start)).transpose()?;
     if start.at.as_deref().is_some_and(|at| !has_zone(at)) {
         eprintln!("warning: --at has no time zone, so it is read as UTC; add an offset such as +01:00 for local time");
@@ -127,7 +73,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         _ => {}
     }
 
-    let default_soak_s = if start.soak.is_none() && request.waves.len() > 1 {
+    let default_soak_s = if start.soak.is_none() && wave_count > 1 {
         let desired =
             request.desired.as_deref().map(RawValue::get).or(differences.as_ref().map(TemplateDifferences::desired));
         soak::default_seconds(client, start, desired, prices.as_ref())?
@@ -143,7 +89,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     if (default_soak_s.is_some() || request.soak.is_some()) && start.next.or(start.halt).is_none() && !start.approve {
         eprintln!("warning: without --next or --halt, the next wave starts after the soak time even if devices fail");
     }
-    if let Some((condition, tags)) = request.r#where.zip(request.tags.as_deref()) {
+    if let Some((condition, tags)) = request.r#where.as_deref().zip(request.tags.as_deref()) {
         let warnings = limit_ranges::of_change(client, condition, tags.get());
         let asks = !(warnings.is_empty() || start.dry_run || start.confirm) && output.may_ask();
         crate::commands::preview::warn(&warnings, asks)?;
@@ -197,15 +143,15 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
 /// request without it. An explicit `--soak` is never dropped.
 fn send(
     client: &Client,
-    mut request: StartChangeRequest<'_>,
+    mut request: StartChangeRequest,
     default_soak_s: Option<u64>,
 ) -> Result<SuccessResponse, CommandError> {
-    let post = |body: String| client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body));
-    let as_typed = request.to_json()?;
-    let Some(seconds) = default_soak_s else { return post(as_typed) };
+    let post = |body: &StartChangeRequest| Request::new(Method::POST, ApiPath::new("changes")).json_of(body);
+    let as_typed = post(&request);
+    let Some(seconds) = default_soak_s else { return client.ask(as_typed) };
     request.soak = Some(format!("PT{seconds}S"));
-    match post(request.to_json()?) {
-        Err(CommandError::Refused(problem)) if problem.is("change-exists") => post(as_typed).inspect(|_| {
+    match client.ask(post(&request)) {
+        Err(CommandError::Refused(problem)) if problem.is("change-exists") => client.ask(as_typed).inspect(|_| {
             eprintln!("warning: the change has no soak time, because it already existed without one");
         }),
         answer => answer,
@@ -247,18 +193,12 @@ fn has_zone(time: &str) -> bool {
         .is_some_and(|clock| clock.contains(['+', '-']) || clock.ends_with(|last: char| last.is_ascii_alphabetic()))
 }
 
-fn json_text(given: &str) -> Result<Box<RawValue>, CommandError> {
-    let text = body::read(given)?;
-    RawValue::from_string(text.trim().to_owned())
-        .map_err(|error| CommandError::Usage(format!("the body is not JSON: {error}")))
-}
-
 /// Parses a `--wave` value: a list of sites such as `store-1,store-2`, or a percentage such as `10%`.
-pub(in crate::commands) fn read_wave(text: &str) -> Result<Value, CommandError> {
+pub(in crate::commands) fn read_wave(text: &str) -> Result<ChangeWave, CommandError> {
     if let Some(percent) = text.strip_suffix('%') {
         let wrong = |_| CommandError::Usage(format!("--wave {text}: expected a percentage such as 10%"));
-        return Ok(json!({"percent": percent.trim().parse::<f64>().map_err(wrong)?}));
+        return Ok(ChangeWave::of_percent(percent.trim().parse().map_err(wrong)?));
     }
-    let sites: Vec<&str> = text.split(',').map(str::trim).filter(|site| !site.is_empty()).collect();
-    Ok(json!({ "sites": sites }))
+    let sites = text.split(',').map(str::trim).filter(|site| !site.is_empty());
+    Ok(ChangeWave::of_sites(sites.map(String::from).collect()))
 }

@@ -11,7 +11,7 @@ use super::view::{describe, progress_of_waves, settled, summary};
 use crate::client::Client;
 use crate::commands::bulk::RetryBudget;
 use crate::failure::CommandError;
-use crate::limits::{CHANGE_CHECK_INTERVAL, QUESTION_TIMEOUT};
+use crate::limits::{CHANGE_CHECK_INTERVAL, QUERY_TIMEOUT};
 use crate::output::{self, ResultPrinter};
 
 /// Follows a change until it ends or needs an operator.
@@ -24,7 +24,7 @@ pub(in crate::commands) fn run(client: &Client, output: ResultPrinter, id: &str)
     let mut patience = RetryBudget::new();
     let mut told = String::new();
     loop {
-        let ask = Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT);
+        let ask = Request::get(path_of(id)?).wait_longer(QUERY_TIMEOUT);
         let answer = match client.ask(ask) {
             Ok(answer) => answer,
             Err(failure) => {

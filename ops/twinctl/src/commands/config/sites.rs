@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 use twin_api::MissingCell;
-use twin_api::fleet::AcceptedBoxes;
+use twin_api::fleet::{AcceptedBoxes, BoxAcceptance};
 use twin_api::sites::{Site, SiteCalendar, Sites};
 use twin_client::{ApiPath, Method, Request};
 
@@ -268,7 +268,13 @@ impl Chain {
                 (None, false) => None,
             };
 
-            let body = json!({"serial": serial, "site": row.site, "name": name, "replace": conflict.is_some()});
+            let body = json!(BoxAcceptance {
+                serial: serial.to_string(),
+                site: row.site.clone(),
+                name: name.to_string(),
+                key: None,
+                replace: Some(conflict.is_some())
+            });
             steps.push(Step {
                 action: if conflict.is_some() { Action::Update } else { Action::Create },
                 subject: format!("box {serial} as gateway {}/{name}", row.site),

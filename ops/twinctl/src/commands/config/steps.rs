@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use twin_api::automation::ConfigTest;
-use twin_client::limits::QUESTION_TIMEOUT;
+use twin_client::limits::QUERY_TIMEOUT;
 use twin_client::{ApiPath, Method, Request};
 
 use super::converge::{Convergence, Stage};
@@ -67,10 +67,7 @@ pub(super) struct Plan {
 pub(in crate::commands) fn test(client: &Client, body: Value) -> Result<ConfigTest, CommandError> {
     client
         .ask(
-            Request::new(Method::POST, ApiPath::new("config:test"))
-                .json(body)
-                .only_reads()
-                .wait_longer(QUESTION_TIMEOUT),
+            Request::new(Method::POST, ApiPath::new("config:test")).json(body).only_reads().wait_longer(QUERY_TIMEOUT),
         )?
         .read()
 }

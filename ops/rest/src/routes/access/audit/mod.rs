@@ -77,7 +77,7 @@ struct AuditQuery {
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["limit", "before", "kind", NODE, "cursor"])?;
+    let query = QueryParameters::of(&request)?;
     let limit = query.number("limit", 1..=AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_DEFAULT);
     let before = query.number("before", 1..=(1 << 53) - 1)?;
 

@@ -4,21 +4,18 @@ use std::io::Write as _;
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
 use twin_cluster::CellHandle;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::view::{TwinView, ViewAudience};
-use utoipa::ToSchema;
 
 use super::item::{of_twin, parse};
 use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
-use super::result::BatchRefused;
 use crate::RestState;
 use crate::limits::{GET_LINE_BYTES_MAX, GET_VIEW_BYTES_MAX};
-use crate::request::document::{TwinBody, render_view};
+use crate::request::document::render_view;
 use crate::request::problem::HttpProblem;
 use crate::route::routes;
 
@@ -35,41 +32,10 @@ routes! {
                            everything committed before its line was sent. An invalid id or an unknown twin produces an error result. Read the \
                            response while sending: if results are not read, the node stops accepting items, and closes the connection after 30 \
                            s.",
-            request_body(content = GetItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 4 KiB each"),
-            responses((status = 200, description = "NDJSON: one JSON object per line", body = GetResult<'_>, content_type = "application/x-ndjson")),
+            request_body(content = ref("#/components/schemas/GetItem"), content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 4 KiB each"),
+            responses((status = 200, description = "NDJSON: one JSON object per line", body = ref("#/components/schemas/GetResult"), content_type = "application/x-ndjson")),
         )
     }
-}
-
-/// A request line, which names the twin to read.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields)]
-pub(crate) struct GetItem {
-    /// The twin's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
-    id: String,
-}
-
-/// A response line for a twin that exists.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "documents what is written by hand")]
-pub(crate) struct GetDone<'a> {
-    /// The twin's id.
-    id: &'a str,
-    /// Always 200.
-    status: u16,
-    /// The twin, as returned by `GET /api/v1/twins/{id}`.
-    twin: TwinBody<'a>,
-}
-
-/// A response line: the twin, or an error.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "documents what the results are")]
-#[serde(untagged)]
-pub(crate) enum GetResult<'a> {
-    Done(GetDone<'a>),
-    Refused(BatchRefused<'a>),
 }
 
 async fn get(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -14,17 +14,14 @@ use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
-use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
 use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
 use super::result::ChangedVersions;
 use super::take_over::CredentialImportAudit;
-use super::update::BatchResult;
 use crate::RestState;
 use crate::limits::IMPORT_LINE_BYTES_MAX;
-use crate::openapi::section_schema::SectionInput;
 use crate::request::body::without_reserved;
 use crate::request::idempotency::once;
 use crate::request::problem::HttpProblem;
@@ -56,46 +53,10 @@ routes! {
                            sending: if results are not read, the node stops accepting items, and closes the connection after 30 s. Up to 4,096 \
                            items totalling 2 MiB can be sent before reading any result. A JSON array is refused with a single result \
                            (`not-ndjson`), and none of its items is applied.",
-            request_body(content = ImportItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 512 KiB each"),
-            responses((status = 200, description = "NDJSON: one result per line; status 201 means that the twin was created", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+            request_body(content = ref("#/components/schemas/ImportItem"), content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 512 KiB each"),
+            responses((status = 200, description = "NDJSON: one result per line; status 201 means that the twin was created", body = ref("#/components/schemas/BatchResult"), content_type = "application/x-ndjson")),
         )
     }
-}
-
-/// A line of an import: the target state of one twin. Other fields that an export contains are accepted and ignored.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct ImportItem {
-    /// The twin's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
-    id: String,
-    /// The twin's site, which must exist; if absent, the site is unchanged, or `default` for a new twin.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    site: Option<String>,
-    /// Replaces the twin's tags; `{}` clears them. If absent or null, the tags are unchanged.
-    #[schema(value_type = Option<SectionInput>)]
-    tags: (),
-    /// Replaces the desired properties; `{}` clears them. If absent or null, they are unchanged.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
-    /// Ignored: only devices write reported properties.
-    #[schema(value_type = Option<serde_json::Value>)]
-    reported: (),
-    /// Ignored.
-    version: Option<u64>,
-    /// Ignored.
-    etag: Option<String>,
-    /// Ignored: a history contains only changes made in this cluster.
-    #[schema(value_type = Option<serde_json::Value>)]
-    history: (),
-    /// Must be `*`. Works like the header `If-None-Match: *`: the item is refused with status 412 if the twin exists.
-    #[schema(pattern = r"^\*$")]
-    if_none_match: Option<String>,
-    /// Works like the `Idempotency-Key` header of a PUT: a retried item takes effect only once. Deleting a twin deletes
-    /// its keys, so an item that is retried after a DELETE recreates the twin.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
-    idempotency_key: Option<String>,
 }
 
 const MEMBERS: [&str; 10] =

@@ -44,6 +44,7 @@ pub(crate) use job::BadItem;
 pub(crate) use lines::{BodyLine, LineSplitter};
 pub(crate) use open::streamed;
 pub(crate) use pace::BatchPacer;
+pub(crate) use result::{BatchDone, BatchRefused};
 
 use crate::route::Route;
 

@@ -20,7 +20,6 @@ use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX,
 use crate::metrics::ItemCounts;
 use crate::request::body::{AcceptedContentType, NDJSON, check_content_type};
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
 use crate::routing::guard::audit_end;
 
 /// Starts a batch, and returns its streaming response.
@@ -31,7 +30,6 @@ pub(super) fn open(
     job: impl BatchOperation,
     counts: ItemCounts,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(request, &[])?;
     check_content_type(request, AcceptedContentType::Ndjson)?;
 
     let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };

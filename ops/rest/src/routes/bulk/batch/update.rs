@@ -4,21 +4,18 @@ use std::sync::Arc;
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
 use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
-use super::result::{BatchDone, BatchRefused, ChangedVersions};
+use super::result::ChangedVersions;
 use crate::RestState;
 use crate::limits::BATCH_LINE_BYTES_MAX;
-use crate::openapi::section_schema::SectionInput;
 use crate::request::body::without_reserved;
 use crate::request::conditional::precondition_of_text;
 use crate::request::idempotency::once;
@@ -40,41 +37,10 @@ routes! {
                            same twin are applied in order. Read the response while sending: if results are not read, the node stops accepting \
                            items, and closes the connection after 30 s. Up to 4,096 items totalling 2 MiB can be sent before reading any result. \
                            A JSON array is refused with a single result (`not-ndjson`), and none of its items is applied.",
-            request_body(content = BatchItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 256 KiB each"),
-            responses((status = 200, description = "NDJSON: one JSON object per line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+            request_body(content = ref("#/components/schemas/BatchItem"), content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 256 KiB each"),
+            responses((status = 200, description = "NDJSON: one JSON object per line", body = ref("#/components/schemas/BatchResult"), content_type = "application/x-ndjson")),
         )
     }
-}
-
-/// A line of a batch: an RFC 7396 merge patch of one twin's `tags` and `desired`.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct BatchItem {
-    /// The twin's id.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
-    id: String,
-    /// A merge patch of `desired`; null clears all desired properties.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
-    /// A merge patch of `tags`; null clears all tags.
-    #[schema(value_type = Option<SectionInput>)]
-    tags: (),
-    /// Works like the `If-Match` header: one or more etags, or `*`.
-    if_match: Option<String>,
-    /// Works like the `Idempotency-Key` header: an item that is retried, in this batch or another, takes effect only
-    /// once per incarnation of the twin.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
-    idempotency_key: Option<String>,
-}
-
-/// A response line: the outcome of an item, or an error.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "documents what the results are")]
-#[serde(untagged)]
-pub(crate) enum BatchResult<'a> {
-    Done(BatchDone<'a>),
-    Refused(BatchRefused<'a>),
 }
 
 async fn update(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

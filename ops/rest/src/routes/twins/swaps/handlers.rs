@@ -4,23 +4,21 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::twins as api;
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_core::value::{Members, Value};
-use utoipa::ToSchema;
+use twin_core::value::Value;
 
 use super::cluster_store::ClusterStore;
 use super::relocation::Relocation;
 use super::replacement::Replacement;
 use crate::RestState;
 use crate::limits::FORWARD_RETRY_AFTER;
-use crate::openapi::section_schema::SectionInput;
-use crate::request::body::{AcceptedContentType, members, read_json, without_reserved};
+use crate::request::body::{AcceptedContentType, read_json, without_reserved};
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
-use crate::request::segments::{parse_site, twin_id};
+use crate::request::segments::twin_id;
+use crate::request::typed::{decode, id_at, read_body};
 use crate::route::routes;
 use crate::routes::twins::documents::at_site;
 use crate::routing::forward::wanted_part;
@@ -35,7 +33,7 @@ routes! {
             tag = "twins", operation_id = "replaceDevice",
             summary = "Replaces a device: copies its site, tags and desired properties to a new device, and deletes the old twin",
             description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
-            request_body(content = DeviceReplacement, content_type = "application/json"),
+            request_body(content = api::DeviceReplacement, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device was replaced, by this or an earlier request", body = api::DeviceReplaced),
                 (status = 404, description = "Twin not found"),
@@ -52,7 +50,7 @@ routes! {
             summary = "Moves a device to another site, with its tags",
             description = "The twin is deleted and created again, so its history, reported properties, alarms and reminders are lost. Safe to \
                            retry. After a 429, 503 or 504, repeat the request to finish the move.",
-            request_body(content = DeviceMove, content_type = "application/json"),
+            request_body(content = api::DeviceMove, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device is in the site", body = api::DeviceMoved),
                 (status = 404, description = "Twin or site not found"),
@@ -62,50 +60,17 @@ routes! {
     }
 }
 
-/// The request body for replacing a device.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct DeviceReplacement {
-    /// The new device's id. Its twin must either not exist yet, or be in the old device's site.
-    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
-    by: String,
-    /// Treats both devices as the same model even if one twin has no `tags.model`, so that `tags.model` and the
-    /// properties that reference content are copied.
-    same_model: Option<bool>,
-    /// Proceeds even if an unfinished bulk change has yet to reach the old device, or the new device already has
-    /// desired properties.
-    force: Option<bool>,
-}
-
-/// The request body for moving a device. It needs either `desired` or `keepDesired`.
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct DeviceMove {
-    /// The new site.
-    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
-    site: String,
-    /// The desired properties in the new site.
-    #[schema(value_type = Option<SectionInput>)]
-    desired: (),
-    /// Keeps the desired properties that the device had in the old site.
-    keep_desired: Option<bool>,
-}
-
 async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    check_head(&request, "replacing a device")?;
+    unconditional(&request, "replacing a device")?;
     let old = twin_id(&request)?;
-    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["by", "sameModel", "force"], "a replacement")?;
+    let given: api::DeviceReplacement = read_body(&request, payload).await?;
 
-    let new = TwinId::new(text(&given, "by")?)
-        .map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/by"))?;
+    let new: TwinId = id_at("/by", &given.by)?;
     if new == old {
         return Err(HttpProblem::rule("same-device", "/by", "a device cannot replace itself"));
     }
-    let is_same_model = flag(&given, "sameModel")?;
-    let is_forced = flag(&given, "force")?;
+    let is_same_model = given.same_model == Some(true);
+    let is_forced = given.force == Some(true);
 
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
 
@@ -134,13 +99,12 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
         return Box::pin(store.answer_part(&twin, part)).await;
     }
 
-    check_head(&request, "moving a device")?;
-    let mut given = members(body.value, &["site", "desired", "keepDesired"], "a move")?;
-    let site = parse_site(text(&given, "site")?).map_err(|problem| problem.at("/site"))?;
-    let desired = given.remove("desired").map(without_reserved);
-    let desired = match (desired, flag(&given, "keepDesired")?) {
+    unconditional(&request, "moving a device")?;
+    let given: api::DeviceMove<Value> = decode(&body.value)?;
+    let site: SiteId = id_at("/site", &given.site)?;
+    let desired = match (given.desired.map(without_reserved), given.keep_desired == Some(true)) {
         (Some(Value::Object(desired)), false) => Some(desired),
-        (None | Some(Value::Null), true) => None,
+        (None, true) => None,
         _ => {
             let detail = "a move needs either `desired` (an object) or `keepDesired`: the old site's prices may be wrong in the new one";
             return Err(HttpProblem::rule("desired-or-keep", "/desired", detail));
@@ -182,22 +146,4 @@ async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>
         result => return result,
     }
     run().await
-}
-
-fn check_head(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
-    QueryParameters::read(request, &[])?;
-    unconditional(request, what)
-}
-
-fn text<'a>(given: &'a Members, name: &str) -> Result<&'a str, HttpProblem> {
-    let missing = || HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} is required, as a string"));
-    given.get(name).and_then(Value::as_str).ok_or_else(missing)
-}
-
-fn flag(given: &Members, name: &str) -> Result<bool, HttpProblem> {
-    match given.get(name) {
-        None | Some(Value::Null) => Ok(false),
-        Some(Value::Bool(flag)) => Ok(*flag),
-        Some(_) => Err(HttpProblem::rule("not-a-boolean", format!("/{name}"), format!("{name} must be true or false"))),
-    }
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use ring::digest::{SHA256, digest};
-use serde_json::{Value, json};
-use twin_api::changes::{Change, ChangeCounts, Changes};
+use serde_json::json;
+use twin_api::changes::{Change, ChangeCounts, ChangeHalt, ChangeInput, ChangeNext, ChangeWave, Changes};
 use twin_client::{ApiPath, Method, Request};
 
 use super::settings::Settings;
@@ -49,7 +49,7 @@ impl Latest {
 
 /// Returns the waves for the connected twins in `writes`. If there are several waves, the first is a list of sites
 /// rather than a percentage.
-pub(super) fn waves(settings: &Settings, writes: &[Write]) -> Vec<Value> {
+pub(super) fn waves(settings: &Settings, writes: &[Write]) -> Vec<ChangeWave> {
     let mut left: BTreeSet<&str> =
         writes.iter().filter(|write| write.is_connected).map(|write| write.site.as_str()).collect();
     let mut waves = Vec::new();
@@ -58,17 +58,18 @@ pub(super) fn waves(settings: &Settings, writes: &[Write]) -> Vec<Value> {
     {
         if wave.ends_with('%') {
             if waves.is_empty() {
-                waves.extend(left.pop_first().map(|site| json!({"sites": [site]})));
+                waves.extend(left.pop_first().map(|site| ChangeWave::of_sites(vec![site.to_owned()])));
             }
             waves.extend(read_wave(wave).ok().filter(|_| !left.is_empty()));
         } else {
-            let sites: Vec<&str> = wave.split(',').map(str::trim).filter(|site| left.remove(site)).collect();
-            waves.extend((!sites.is_empty()).then(|| json!({"sites": sites})));
+            let sites: Vec<_> =
+                wave.split(',').map(str::trim).filter(|site| left.remove(site)).map(String::from).collect();
+            waves.extend((!sites.is_empty()).then_some(ChangeWave::of_sites(sites)));
         }
     }
     // The last wave takes all remaining twins.
     if let Some(last) = waves.last_mut() {
-        *last = json!({"percent": 100});
+        *last = ChangeWave::of_percent(100.0);
     }
     waves
 }
@@ -84,12 +85,17 @@ pub(super) fn run(
     let previous = Latest::read(client, target)?.map(|latest| latest.change.id);
     let state: String = writes.iter().filter_map(|write| write.etag.as_deref()).chain(previous.as_deref()).collect();
     let id = own_prefix(target) + &short(digest(&SHA256, state.as_bytes()))[..6];
-    let body = json!({
-        "id": id, "list": true, "waves": waves(target.settings, writes), "settle": target.settings.settle,
-        "next": {"appliedPercent": 100}, "halt": {"rejectedPercent": 0},
-    });
+    let body: ChangeInput = ChangeInput {
+        id: id.clone(),
+        list: Some(true),
+        waves: Some(waves(target.settings, writes)),
+        settle: target.settings.settle.clone(),
+        next: Some(ChangeNext { applied_percent: 100.0 }),
+        halt: Some(ChangeHalt { rejected_percent: 0.0 }),
+        ..ChangeInput::default()
+    };
     let change: Change =
-        client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body).repeatable())?.read()?;
+        client.ask(Request::new(Method::POST, ApiPath::new("changes")).json_of(&body).repeatable())?.read()?;
     let connected = writes.iter().filter(|write| write.is_connected);
     let lines: Vec<_> = connected.map(|write| format!("{{\"id\":{},{}", json!(write.id), &write.body[1..])).collect();
     send_list(client, &change, &lines)?;

@@ -37,7 +37,7 @@ impl Settings {
 
         let mut reached = 0.0;
         for wave in settings.waves.iter().filter(|wave| wave.ends_with('%')) {
-            let percent = read_wave(wave).ok().and_then(|wave| wave["percent"].as_f64());
+            let percent = read_wave(wave).ok().and_then(|wave| wave.percent);
             reached = percent
                 .filter(|percent| reached < *percent && *percent < 100.0)
                 .ok_or("the waves' percentages must rise, and stay below 100%")?;

@@ -9,15 +9,15 @@ use utoipa::openapi::{Ref, RefOr};
 use utoipa::{PartialSchema, ToSchema};
 
 /// Name of [`SectionInput`]'s schema.
-pub(crate) const SECTION_INPUT: &str = "SectionInput";
+const SECTION_INPUT: &str = "SectionInput";
 /// Name of [`ValueInput`]'s schema.
-pub(crate) const VALUE_INPUT: &str = "ValueInput";
+const VALUE_INPUT: &str = "ValueInput";
 
 /// Schema of a section in a request's body.
-pub(crate) struct SectionInput;
+pub struct SectionInput;
 
 /// Schema of a value within a section in a request's body.
-pub(crate) struct ValueInput;
+pub struct ValueInput;
 
 impl PartialSchema for SectionInput {
     fn schema() -> RefOr<Schema> {
