@@ -60,6 +60,10 @@ impl TurnHook for Slow {
         true
     }
 
+    fn reading_cost_bytes(&self) -> usize {
+        1024
+    }
+
     fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, _: &mut HookState) -> Option<HookEffects> {
         if let TwinCommand::Hook(request) = command {
             std::thread::sleep(Duration::from_millis(request.body.len() as u64 / 32));
@@ -168,6 +172,11 @@ async fn slow_turns_that_are_submitted_one_by_one_delay_no_other_site() {
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_single_long_turn_delays_no_other_site() {
     check_requests(2, 2, 500, 1).await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_turn_that_is_long_only_by_its_rules_delays_no_other_site() {
+    check_requests(2, 2, 120, 1).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 1)]

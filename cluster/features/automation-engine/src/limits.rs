@@ -25,6 +25,9 @@ pub const PAGE: usize = 256;
 /// reserved for alarms.
 pub const WAKING_SITES_MAX: usize = 16;
 
+/// Bytes of rules' conditions that take about as long to evaluate as one byte of `reported` takes to read.
+pub(crate) const CONDITION_BYTES_PER_REPORTED_BYTE: usize = 8;
+
 /// Maximum size of one site's queue for one sink. Beyond it, the oldest items are dropped.
 pub static QUEUE_BYTES_MAX: Knob = Knob::new(4 * 1024 * 1024);
 /// Maximum total size of a sink's queues in one cell. Beyond it, the largest queue is trimmed first.

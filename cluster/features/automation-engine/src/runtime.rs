@@ -33,6 +33,7 @@ use crate::batch::{Batch, Ledger, TurnRows};
 use crate::behaviours::Behaviours;
 use crate::boxes::CachedEditTokens;
 use crate::keys;
+use crate::limits::CONDITION_BYTES_PER_REPORTED_BYTE;
 use crate::settings::{AutomationSettings, count};
 use crate::zone::SiteZone;
 
@@ -241,6 +242,10 @@ impl TurnHook for Runtime {
 
     fn is_active(&self) -> bool {
         self.revision() > 0
+    }
+
+    fn reading_cost_bytes(&self) -> usize {
+        self.definitions.borrow().condition_bytes / CONDITION_BYTES_PER_REPORTED_BYTE
     }
 
     fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects> {

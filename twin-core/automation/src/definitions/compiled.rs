@@ -34,6 +34,8 @@ pub struct Definitions {
     restored_revision: u64,
     /// The rules, including those generated from watches.
     pub rules: Vec<Rule>,
+    /// The total size of the rules' `when` and `until`.
+    pub condition_bytes: usize,
     /// The sinks.
     pub sinks: Vec<Sink>,
     /// The behaviours.
@@ -89,6 +91,8 @@ impl Definitions {
             all.former_limits.push((*until, Template::parse(stored)?));
         }
 
+        all.condition_bytes =
+            all.rules.iter().flat_map(|rule| rule.when.iter().chain(&rule.until)).map(String::len).sum();
         all.lower_watches()?;
         all.check_for_loops()?;
         if all.sinks.iter().filter(|sink| sink.format == SinkFormat::Email).nth(1).is_some() {

@@ -21,6 +21,12 @@ pub trait TurnHook: Send + Sync {
     /// it. Called in every turn.
     fn is_active(&self) -> bool;
 
+    /// The hook's own work for each reading of a message, as the size of a `reported` that takes as long to read. The
+    /// owner keeps a turn off its shared threads if the turn is likely to be long.
+    fn reading_cost_bytes(&self) -> usize {
+        0
+    }
+
     /// Carries out a command through `turn`, and adds the hook's own changes. Returns the effects for the owner to
     /// commit with the twin's rows.
     fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects>;

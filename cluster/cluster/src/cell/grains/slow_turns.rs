@@ -50,7 +50,7 @@ impl TurnMeter {
 }
 
 /// Whether a single turn may be too long for a shared thread. A hook may find hundreds of readings in a message, and
-/// each costs time in proportion to the twin's `reported`.
+/// each costs time in proportion to the twin's `reported` and the hooks' rules.
 pub(super) fn is_long(owner: &impl OwningCell, command: &TwinCommand, reported_bytes: impl Fn() -> usize) -> bool {
     let has_hooks = || owner.hooks().iter().any(|hook| hook.is_active());
     let message_bytes = match command {
@@ -62,5 +62,6 @@ pub(super) fn is_long(owner: &impl OwningCell, command: &TwinCommand, reported_b
         }
         _ => return false,
     };
-    message_bytes.saturating_mul(reported_bytes() + READING_COST_BYTES) > LONG_TURN_BYTES_SQUARED
+    let hooks_bytes: usize = owner.hooks().iter().map(|hook| hook.reading_cost_bytes()).sum();
+    message_bytes.saturating_mul(reported_bytes() + hooks_bytes + READING_COST_BYTES) > LONG_TURN_BYTES_SQUARED
 }
