@@ -12,7 +12,7 @@ use actix_web::{App, HttpRequest, HttpResponse};
 use super::azure::AzureRouterFactory;
 use super::connections::server::ServiceKind;
 use super::connections::starting::StartupState;
-use super::routes::monitoring::health::{alive, not_ready};
+use super::handlers::monitoring::health::{alive, not_ready};
 use super::routing::dispatch::RouterFactory;
 
 /// Builds the application for one kind of service: the REST API, Azure's API, or the startup placeholder.

@@ -2,7 +2,7 @@
 //!
 //! - `connections` accepts the connection on dedicated threads, and passes its requests to the `application`;
 //! - `routing` finds the route, checks the token, and forwards the request if another node must serve it;
-//! - `routes` has the handlers, each beside its `route` declaration; they parse requests and write responses with
+//! - `handlers` serves the routes, each beside its `declaration`; they parse requests and write responses with
 //!   `request`;
 //! - `all_cells` merges the responses of several cells.
 //!
@@ -14,13 +14,13 @@ pub mod audit;
 mod azure;
 mod bidi;
 mod connections;
+mod declaration;
+mod handlers;
 pub mod limits;
 mod metrics;
 mod openapi;
 mod request;
 mod response_memory;
-mod route;
-mod routes;
 mod routing;
 mod state;
 

@@ -18,12 +18,12 @@ use twin_transports::tls::NodeCertificates;
 
 use crate::audit::{AuditLog, SecurityMonitor};
 use crate::connections::forwarded::ForwardedStreams;
+use crate::handlers::bulk::batch::BatchPacer;
+use crate::handlers::cluster::backup::BackupContext;
+use crate::handlers::console::codes::ConsoleCodes;
 use crate::limits::{BATCHES_MAX, CONTENT_DOWNLOADS_MAX, EXPORTS_MAX, LIST_FILES_MAX, LONG_LISTS_MAX, OBSERVERS_MAX};
 use crate::metrics::{MetricSources, Metrics};
 use crate::response_memory::AnswerMemory;
-use crate::routes::bulk::batch::BatchPacer;
-use crate::routes::cluster::backup::BackupContext;
-use crate::routes::console::codes::ConsoleCodes;
 use crate::routing::access::{ClusterAccess, SiteSummaries};
 use crate::routing::forward::{ActiveNode, NodeRouting};
 use crate::routing::site_streams::SiteStreams;

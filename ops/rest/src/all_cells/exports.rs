@@ -19,12 +19,12 @@ use twin_core::numbers::CellId;
 
 use super::{OldestCopyAge, query};
 use crate::RestState;
+use crate::declaration::API;
+use crate::handlers::bulk::exports::{ExportBroken, ExportEnd};
 use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAKS_MAX};
 use crate::request::body::NDJSON;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
-use crate::route::API;
-use crate::routes::bulk::exports::{ExportBroken, ExportEnd};
 use crate::routing::forward::{CellAnswer, CellRequest, ask_cell, unavailable};
 
 /// A twin's sort key in an export: its site and id.

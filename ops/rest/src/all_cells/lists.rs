@@ -13,12 +13,12 @@ use twin_api::MissingCell;
 use super::pages::{CellPage, merge};
 use super::{OldestCopyAge, ask_each, query, unparsable_response};
 use crate::RestState;
+use crate::declaration::API;
 use crate::limits::SITES_PART;
 use crate::request::body::JSON;
 use crate::request::document::{json, render};
 use crate::request::problem::HttpProblem;
 use crate::response_memory::counted_response;
-use crate::route::API;
 use crate::routing::forward::CellRequest;
 
 /// A cell's page of twins.

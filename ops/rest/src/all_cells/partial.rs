@@ -9,10 +9,10 @@ use twin_api::MissingCell;
 use twin_core::numbers::CellId;
 
 use crate::RestState;
+use crate::declaration::API;
 use crate::limits::MISSING_SITES_NAMED_MAX;
 use crate::request::problem::HttpProblem;
 use crate::request::query::parameters;
-use crate::route::API;
 
 /// Name of the query parameter that allows partial responses.
 pub(crate) const PARTIAL: &str = "partial";

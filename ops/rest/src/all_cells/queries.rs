@@ -14,11 +14,11 @@ use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, Quer
 use super::partial::Omissions;
 use super::{OldestCopyAge, read_across_moves, unparsable_response};
 use crate::RestState;
+use crate::declaration::API;
+use crate::handlers::twins::queries::{check_cursor, unanswered};
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
 use crate::response_memory::answer_slot;
-use crate::route::API;
-use crate::routes::twins::queries::{check_cursor, unanswered};
 use crate::routing::forward::{
     CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUERY_PART, ask_cell, ask_cell_once,
     cell_query_interrupted, unavailable,

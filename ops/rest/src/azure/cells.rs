@@ -9,9 +9,9 @@ use twin_core::numbers::CellId;
 
 use super::policy::admit;
 use crate::RestState;
+use crate::declaration::{CellOf, Route};
 use crate::request::problem::HttpProblem;
 use crate::request::segments::percent_decode;
-use crate::route::{CellOf, Route};
 use crate::routing::of_cell::{forwarded_cell, on_cell};
 
 /// Selects the cell that handles the request:

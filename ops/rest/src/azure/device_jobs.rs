@@ -8,8 +8,8 @@ use twin_core::value::{Members, Value};
 use twin_query_engine::{QueryPage, QueryRequest, QueryRow};
 
 use crate::RestState;
+use crate::handlers::twins::queries::unanswered;
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::queries::unanswered;
 
 /// Runs a query of `devices.jobs`, over all cells.
 pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Result<QueryPage, HttpProblem> {

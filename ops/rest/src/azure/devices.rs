@@ -21,14 +21,14 @@ use super::document::{NEVER, thumbprints};
 use super::policy::AzureAccessPolicy;
 use crate::RestState;
 use crate::audit::{Kind, Record};
+use crate::handlers::twins::documents::document_of;
+use crate::handlers::twins::history::author;
 use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::conditional::precondition;
 use crate::request::document::{is_declared_offline, json as answer_json, time};
 use crate::request::problem::HttpProblem;
 use crate::request::segments::twin_id;
-use crate::routes::twins::documents::document_of;
-use crate::routes::twins::history::author;
 use crate::routing::authentication::{self, DeviceAuthentication, as_key_pair};
 use crate::routing::guard::{audit_detail, unaudited};
 

@@ -15,10 +15,10 @@ use twin_transports::auth::hex;
 
 use super::devices::gateway_name;
 use crate::RestState;
+use crate::handlers::twins::documents::document_of;
 use crate::request::conditional::etag;
 use crate::request::document::{TwinBody, render};
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::documents::document_of;
 use crate::routing::authentication;
 
 /// Azure IoT Hub's timestamp for "never". Some SDKs do not accept null in its place.

@@ -15,6 +15,7 @@ use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
 use twin_query::ParsedQuery;
 
+use crate::handlers::twins::queries::bad_query_problem;
 use crate::limits::{
     CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX,
     METHOD_TIMEOUT_MIN,
@@ -24,7 +25,6 @@ use crate::request::call_body::split_member;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::parse_method;
 use crate::request::typed::member_seconds;
-use crate::routes::twins::queries::bad_query_problem;
 
 /// Type of the jobs that change twins.
 pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";

@@ -11,6 +11,8 @@ use twin_cluster::MethodCall;
 use twin_core::value::Value;
 
 use crate::RestState;
+use crate::handlers::twins::methods::call_device;
+use crate::handlers::twins::wait::follow;
 use crate::limits::{
     CONNECT_POLL_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
 };
@@ -19,8 +21,6 @@ use crate::request::call_body::split;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::{parse_method, twin_id};
 use crate::request::typed::member_seconds;
-use crate::routes::twins::methods::call_device;
-use crate::routes::twins::wait::follow;
 
 /// Calls a method of the device. If the device is not connected, waits for it up to `connectTimeoutInSeconds`, which
 /// defaults to zero.

@@ -12,12 +12,12 @@ use twin_query_engine::{QueryRequest, QueryRow};
 use super::document::{AzureDeviceFields, shown_view};
 use crate::RestState;
 use crate::all_cells::{CellQueryRequest, ask_all_cells, write_part};
+use crate::handlers::twins::queries::{bad_query_problem, part_of_answer, run_query, write_rows, write_twin};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
 use crate::response_memory::counted_response;
-use crate::routes::twins::queries::{bad_query_problem, part_of_answer, run_query, write_rows, write_twin};
 use crate::routing::forward::wanted_part;
 
 pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");

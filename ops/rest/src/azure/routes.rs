@@ -2,8 +2,8 @@
 //! tokens do not apply.
 
 use super::{bulk, device_list, devices, jobs, methods, query, twins};
+use crate::declaration::{Route, routes};
 use crate::openapi::idempotency::TWIN_KEYS;
-use crate::route::{Route, routes};
 
 routes! {
     GET "/twins/{id}" => twins::get {

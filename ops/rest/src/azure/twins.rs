@@ -10,12 +10,12 @@ use twin_core::value::Value;
 
 use super::document::{answered, shown};
 use crate::RestState;
+use crate::handlers::twins::documents;
+use crate::handlers::twins::documents::document_of;
 use crate::request::body::{AcceptedContentType, JsonBody, read_json};
 use crate::request::document::answer_read;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::twin_id;
-use crate::routes::twins::documents;
-use crate::routes::twins::documents::document_of;
 
 /// Returns a twin.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -13,12 +13,12 @@ use utoipa::openapi::{Ref, RefOr, Required, Response, ResponseBuilder, SecurityR
 
 use super::generators::normalise;
 use super::idempotency::describe_key;
+use crate::declaration::{API, Idempotency, Route, Schemas, Scope};
+use crate::handlers::ROUTES;
+use crate::handlers::bulk::batch::{BatchDone, BatchRefused};
+use crate::handlers::bulk::exports::{ExportBroken, ExportEnd};
+use crate::handlers::twins::events;
 use crate::request::problem::{PROBLEM_JSON, ProblemBody};
-use crate::route::{API, Idempotency, Route, Schemas, Scope};
-use crate::routes::ROUTES;
-use crate::routes::bulk::batch::{BatchDone, BatchRefused};
-use crate::routes::bulk::exports::{ExportBroken, ExportEnd};
-use crate::routes::twins::events;
 
 #[derive(OpenApi)]
 #[openapi(

@@ -8,10 +8,10 @@ use serde_json::json;
 use utoipa_swagger_ui::Config;
 
 use super::description::description;
+use crate::declaration::routes;
 use crate::request::body::JSON;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::percent_decode;
-use crate::route::routes;
 
 routes! {
     GET "/openapi.json" => get {

@@ -26,11 +26,11 @@ use super::table::{RouteTable, RoutedPath};
 use crate::RestState;
 use crate::azure::AzureRouter;
 use crate::connections::forwarded::FromStandbyMarker;
+use crate::declaration::{API, CellOf, Route, Scope};
+use crate::handlers::ROUTES;
 use crate::metrics::RouteMetrics;
 use crate::request::problem::HttpProblem;
 use crate::request::query::names;
-use crate::route::{API, CellOf, Route, Scope};
-use crate::routes::ROUTES;
 
 /// Creates a [`Router`] for each worker.
 pub(crate) struct RouterFactory(Data<RestState>);

@@ -20,9 +20,9 @@ use super::site_streams::SiteStreamPermit;
 use crate::RestState;
 use crate::all_cells::continues_backup;
 use crate::audit::{Kind, Record, SecurityEventKind};
+use crate::declaration::{Route, RouteTrait, SiteTokens};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 use crate::request::problem::HttpProblem;
-use crate::route::{Route, RouteTrait, SiteTokens};
 
 /// A handler's description of a change for the audit log, used when the path alone does not describe the change.
 struct AuditDetail(String);

@@ -26,10 +26,10 @@ use super::site_tokens::cell_of_token;
 use crate::ClusterAccess;
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
+use crate::declaration::{CellOf, Route, Scope};
 use crate::request::body::read_bytes;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::{percent_decode, site_id, twin_id};
-use crate::route::{CellOf, Route, Scope};
 
 /// The query parameter that selects a cell, for requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";

@@ -11,9 +11,9 @@ use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
 use crate::RestState;
+use crate::declaration::{Route, RouteTrait};
 use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_EXPORTS_MAX, SITE_OBSERVERS_MAX, SITE_TOKENS_SHARE};
 use crate::request::problem::HttpProblem;
-use crate::route::{Route, RouteTrait};
 
 /// The caller or callers whose open streams count against the same limit.
 #[derive(Clone, PartialEq, Eq, Hash)]

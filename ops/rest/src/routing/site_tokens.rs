@@ -22,10 +22,10 @@ use super::caller::Caller;
 use super::site_streams::{StreamHolder, admit_stream};
 use crate::RestState;
 use crate::audit::SecurityEventKind;
+use crate::declaration::{Route, Scope, SiteTokens};
 use crate::request::problem::HttpProblem;
 use crate::request::query::parameters;
 use crate::request::segments::site_id;
-use crate::route::{Route, Scope, SiteTokens};
 
 /// Returns the cell that serves a caller who is limited to one site, regardless of what the request names: the site's
 /// cell, or the first cell if the route does not serve sites' data. Returns `None` if the caller may access a group of

@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use actix_web::http::{Method, StatusCode};
 
+use crate::declaration::Route;
 use crate::metrics::{RequestMetrics, RouteMetrics};
 use crate::request::problem::HttpProblem;
-use crate::route::Route;
 
 /// The routes below one prefix, for one worker.
 pub(crate) struct RouteTable(Vec<Rc<RoutedPath>>);
@@ -112,8 +112,8 @@ mod tests {
     use prometheus_client::registry::Registry;
 
     use super::*;
-    use crate::route::{Idempotency, RouteTrait, Scope, SiteTokens};
-    use crate::routes::ROUTES;
+    use crate::declaration::{Idempotency, RouteTrait, Scope, SiteTokens};
+    use crate::handlers::ROUTES;
 
     fn table(is_public: bool) -> RouteTable {
         let routes = ROUTES.iter().filter(|route| (route.scope == Scope::Public) == is_public);

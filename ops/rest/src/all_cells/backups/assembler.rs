@@ -12,8 +12,8 @@ use twin_core::numbers::CellId;
 use twin_storage::limits::BACKUP_END_BYTES_MAX;
 use twin_storage::{BackupChunk, BackupRow, StateKey, read_rows, write_rows};
 
+use crate::handlers::cluster::backup::{BackupRowFilter, frame};
 use crate::limits::BACKUP_REREAD_KEYS_MAX;
-use crate::routes::cluster::backup::{BackupRowFilter, frame};
 
 /// The reason why a backup ended early.
 pub(super) enum BackupAbort {

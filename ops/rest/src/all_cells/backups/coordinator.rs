@@ -19,11 +19,11 @@ use twin_storage::{BackupError, write_rows};
 use super::assembler::{BackupAbort, BackupAssembler, failed};
 use super::part::{PartRequest, PartStep};
 use crate::RestState;
+use crate::declaration::API;
+use crate::handlers::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
+use crate::handlers::cluster::last_backup::when_sent;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_POLL_INTERVAL, BACKUP_REREAD_KEYS_MAX};
 use crate::request::problem::HttpProblem;
-use crate::route::API;
-use crate::routes::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
-use crate::routes::cluster::last_backup::when_sent;
 use crate::routing::forward::{CellAnswer, CellRequest, PART_HEADER, ask_cell};
 
 /// Starts a backup of all cells, and streams it as the response. If `keys` is set, the backup includes secrets.

@@ -18,10 +18,10 @@ use twin_core::numbers::CellId;
 use twin_storage::{BackupError, BackupPart, read_rows};
 
 use crate::RestState;
+use crate::handlers::cluster::backup::{refused, respond};
 use crate::limits::{BACKUP_HOLD_MAX, BACKUP_HOLD_WAIT, BACKUP_POINT_KEPT_FOR, BACKUP_RETRY_AFTER};
 use crate::request::body::read_bytes;
 use crate::request::problem::HttpProblem;
-use crate::routes::cluster::backup::{refused, respond};
 use crate::routing::forward::wanted_part;
 
 /// A step of a part. The variant names are part of the protocol between nodes.

@@ -14,9 +14,9 @@ use twin_core::numbers::CellId;
 
 use super::EVENTS;
 use crate::RestState;
+use crate::handlers::twins::events::ARRIVAL;
 use crate::limits::EVENTS_REJOIN_INTERVAL;
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::events::ARRIVAL;
 use crate::routing::forward::{
     CellFailure, CellRequest, ForwardedResponseBody, PART_HEADER, ask_cell_once, unavailable,
 };

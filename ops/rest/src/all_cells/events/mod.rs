@@ -25,8 +25,8 @@ use self::cell_stream::{CellEventStream, EventStreamRequest};
 use self::merge::MergedEventStream;
 use self::positions::{CellEventPositions, UNKNOWN};
 use crate::RestState;
+use crate::handlers::twins::events::{head, try_acquire_observer_permit};
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::events::{head, try_acquire_observer_permit};
 use crate::routing::forward::{CellFailure, ask_cell, unavailable};
 
 /// Value of `PART_HEADER` that requests a cell's events and its site arrival marks, whether or not the requested site

@@ -10,9 +10,9 @@ use twin_mqtt::PRODUCT_KEY;
 use super::item::{BulkItem, BulkOperation, TwinSections};
 use crate::RestState;
 use crate::azure::devices::{deregister, gateway_name, policy, update_credentials, with_generated_key};
+use crate::handlers::twins::history::author;
 use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::history::author;
 
 /// Applies an item in the same way as the corresponding single-device route. A new device gets its credentials, tags
 /// and desired properties in one commit.

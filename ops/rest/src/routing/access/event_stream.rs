@@ -34,9 +34,9 @@ use twin_core::refusal::Refusal;
 
 use super::cluster_access::ClusterAccess;
 use crate::RestState;
+use crate::handlers::twins::events::{head, is_part, write_event};
+use crate::handlers::twins::events_filter::EventFilter;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_FILTERED_PAUSE, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
-use crate::routes::twins::events::{head, is_part, write_event};
-use crate::routes::twins::events_filter::EventFilter;
 use crate::routing::forward::another_leads;
 
 /// A subscription to a cell's events. It is read only through [`Self::stream`], which applies the filter.

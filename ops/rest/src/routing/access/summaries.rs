@@ -13,11 +13,11 @@ use twin_core::numbers::{CellId, WallTime};
 use twin_health::{CellCounts, Health};
 
 use crate::RestState;
+use crate::handlers::sites::summary::{SiteSummaryBody, SummaryBody};
 use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL};
 use crate::request::body::JSON;
 use crate::request::document::{render, time};
 use crate::request::problem::HttpProblem;
-use crate::routes::sites::summary::{SiteSummaryBody, SummaryBody};
 
 /// The summary that was computed last.
 #[derive(Default)]

@@ -19,13 +19,13 @@ use super::span::{forward_span, propagate, set_server};
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
 use crate::connections::unauthenticated::AnonymousConnection;
+use crate::declaration::{API, Route, RouteTrait, Scope};
 use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_RETRY_AFTER, FORWARD_RETRY_TIMEOUT};
 use crate::request::body::read_bytes;
 use crate::request::departure::{client_left, has_gone};
 use crate::request::idempotency::{KEY, RETRY};
 use crate::request::problem::HttpProblem;
 use crate::request::segments::node_name;
-use crate::route::{API, Route, RouteTrait, Scope};
 
 /// Why there is no response from the active node.
 enum ForwardFailure {
