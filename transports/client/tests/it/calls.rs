@@ -1,5 +1,6 @@
 //! Tests of each typed call against a real node.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -40,7 +41,7 @@ fn a_twin_is_made_changed_under_a_condition_looked_back_on_and_deleted() {
 }
 
 #[test]
-fn lists_questions_and_batches_go_through_all_their_parts() {
+fn lists_queries_and_batches_go_through_all_their_parts() {
     let world = TestNode::start();
     let (client, ids) = (world.client(), ["a", "b", "c", "d", "e"]);
     world.register(&ids);
@@ -143,7 +144,7 @@ fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_los
 fn over_tls_only_the_given_ca_is_trusted() {
     let (world, other) = (TestNode::listening("0.0.0.0:0"), TestNode::start());
     let options = world.options(&format!("https://127.0.0.1:{}", world.address().port()));
-    assert!(matches!(Client::new(options.clone()), Err(Error::Invalid(_))));
+    assert_matches!(Client::new(options.clone()), Err(Error::Invalid(_)));
     let trusting = |world: &TestNode| {
         let mut options = options.clone();
         options.ca = Some(Ca::from_pem(world.node.ca_pem().as_bytes()).unwrap());
@@ -151,7 +152,7 @@ fn over_tls_only_the_given_ca_is_trusted() {
     };
     trusting(&world).put_twin("t", None, &price(1)).unwrap();
     let error = trusting(&other).twin("t").unwrap_err();
-    assert!(matches!(error, Error::Unreachable { cause: Cause::Untrusted, .. }), "{error:?}");
+    assert_matches!(error, Error::Unreachable { cause: Cause::Untrusted, .. });
 }
 
 #[test]
@@ -161,6 +162,6 @@ fn an_answer_past_its_bound_is_an_error_and_a_token_is_never_shown() {
     let mut options = world.options(world.node.http_url());
     options.answer_bytes_max = 50;
     let client = Client::new(options).unwrap();
-    assert!(matches!(client.twin("t"), Err(Error::Unreachable { cause: Cause::TooLarge, .. })));
+    assert_matches!(client.twin("t"), Err(Error::Unreachable { cause: Cause::TooLarge, .. }));
     assert!(!format!("{client:?}").contains(world.node.admin_token()));
 }
