@@ -44,9 +44,9 @@ fn pages(client: &Client, path: &str, list: &str) -> Vec<String> {
     }
 }
 
-fn ask(client: &Client, question: &str) -> Value {
-    let question = json!({ "query": question });
-    answered(|| client.post("query", question.clone()), &[200])["items"].clone()
+fn ask(client: &Client, query: &str) -> Value {
+    let query = json!({ "query": query });
+    answered(|| client.post("query", query.clone()), &[200])["items"].clone()
 }
 
 /// Returns `site/id` for each line of an export, retrying until the export is complete.

@@ -172,8 +172,8 @@ async fn gateway_reports_into_a_cell_led_by_another_node_and_any_node_serves_its
 
     let of_store = answered(|| clients[other].get("twins?site=store"), &[200]);
     assert_eq!(of_store["twins"].as_array().unwrap().len(), 2, "{of_store}");
-    let question = json!({"query": "SELECT cell, COUNT() AS twins FROM devices GROUP BY cell"});
-    let asked = answered(|| clients[other].post("query?cell=berlin", question.clone()), &[200]);
+    let query = json!({"query": "SELECT cell, COUNT() AS twins FROM devices GROUP BY cell"});
+    let asked = answered(|| clients[other].post("query?cell=berlin", query.clone()), &[200]);
     assert_eq!(asked["items"], json!([{"cell": "berlin", "twins": 2}]));
     let of_berlin = answered(|| clients[other].get("sites?cell=berlin"), &[200]);
     assert_eq!(of_berlin["sites"].as_array().unwrap().len(), 2, "{of_berlin}");

@@ -110,14 +110,14 @@ async fn devices_of_an_azure_job_are_listed_from_all_cells_at_any_node() {
     assert_eq!(completed(&clients[1], "calls")["counts"]["failed"], 8);
     until(|| answered(|| clients[1].get("changes/overdue"), &[200]), |job| job["state"] == "cancelled");
     for client in &clients {
-        let rows = |question: &str| {
-            let (mut rows, mut body) = (Vec::new(), json!({"query": question, "limit": 3}));
+        let rows = |query: &str| {
+            let (mut rows, mut body) = (Vec::new(), json!({"query": query, "limit": 3}));
             while rows.is_empty() || !body["cursor"].is_null() {
                 let page = answered(|| client.post("query", body.clone()), &[200]);
                 let row = |row: &Value| ["deviceId", "status"].map(|name| row[name].as_str().unwrap()).join(" ");
                 rows.extend(page["items"].as_array().unwrap().iter().map(row));
                 body["cursor"] = page["next"].clone();
-                assert!(!rows.is_empty(), "{question}");
+                assert!(!rows.is_empty(), "{query}");
             }
             rows
         };

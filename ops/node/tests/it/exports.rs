@@ -93,8 +93,8 @@ async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
 async fn export_resumes_from_a_cursor_without_gaps_or_duplicates() {
     let world = TempNode::start().await;
     let client = populate(&world).await;
-    let of_a_question = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
-    for filter in ["", "site=default&", "prefix=label&", "site=default&prefix=t-1&", of_a_question] {
+    let of_a_query = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
+    for filter in ["", "site=default&", "prefix=label&", "site=default&prefix=t-1&", of_a_query] {
         let all = ids(&export(&client, &format!("?{filter}")));
         for at in (0..all.len()).step_by(7).chain([all.len() - 1]) {
             let cursor = all[at].replace('/', "%2F");

@@ -8,8 +8,8 @@ use crate::gateway::LiveSite;
 use crate::http::Client;
 use crate::temp_node::TempNode;
 
-fn ask(client: &Client, question: &str) -> Value {
-    client.post("query", json!({ "query": question })).expect(200).json()
+fn ask(client: &Client, query: &str) -> Value {
+    client.post("query", json!({ "query": query })).expect(200).json()
 }
 
 /// Creates three sites with four twins each: one screen and three labels.
@@ -172,9 +172,9 @@ async fn invalid_queries_are_refused_and_syntax_errors_give_the_position() {
     let long = refused(json!({"query": format!("SELECT * FROM devices{}", " ".repeat(8192))}));
     assert_eq!((long.problem(400).as_str(), &long.json()["limit"]), ("bad-question", &json!(8192)));
     client.put("sites/s", json!({})).expect(201);
-    let question = json!({"query": "SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId"});
+    let query = json!({"query": "SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId"});
     register(&world.node, "t", 10_001).await;
-    let large = client.post("query", question);
+    let large = client.post("query", query);
     assert_eq!((large.problem(422).as_str(), &large.json()["limit"]), ("answer-too-large", &json!(10_000)));
     world.node.shutdown().await;
 }

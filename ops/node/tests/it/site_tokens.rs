@@ -225,9 +225,9 @@ async fn site_token_changes_its_own_twins_and_cannot_reach_other_sites() {
         }
     }
     for (condition, twins) in [("IS_DEFINED(site)", 1), ("site = 'lyon'", 0), ("deviceId IN ['theirs', 'ours']", 1)] {
-        let question = json!({ "query": format!("SELECT COUNT() AS n FROM devices WHERE {condition}") });
+        let query = json!({ "query": format!("SELECT COUNT() AS n FROM devices WHERE {condition}") });
         for path in ["query", "query?consistency=stale"] {
-            assert_eq!(manager.post(path, question.clone()).expect(200).json()["items"][0]["n"], twins, "{condition}");
+            assert_eq!(manager.post(path, query.clone()).expect(200).json()["items"][0]["n"], twins, "{condition}");
         }
     }
     world.node.shutdown().await;
@@ -362,8 +362,8 @@ async fn site_token_sees_only_its_site_at_any_node_with_several_cells() {
             assert_eq!(answered(|| manager.get("token"), &[200])["site"], site);
             answered(|| manager.patch(&format!("twins/of-{site}"), json!({ "tags": { "a": 1 } })), &[200]);
             assert_eq!(put(&manager, &format!("twins/new-{site}"), &json!({}))["site"], site);
-            let question = json!({ "query": "SELECT site, COUNT() AS n FROM devices GROUP BY site" });
-            let asked = answered(|| manager.post("query", question.clone()), &[200]);
+            let query = json!({ "query": "SELECT site, COUNT() AS n FROM devices GROUP BY site" });
+            let asked = answered(|| manager.post("query", query.clone()), &[200]);
             assert_eq!(asked["items"], json!([{ "site": site, "n": 2 }]));
             assert_eq!(answered(|| manager.get("twins"), &[200])["twins"].as_array().unwrap().len(), 2);
             assert_eq!(answered(|| manager.get("sites:summary"), &[200])["sites"].as_array().unwrap().len(), 1);

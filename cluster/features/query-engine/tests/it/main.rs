@@ -28,8 +28,8 @@ fn engine(world: &World) -> QueryEngine {
 
 /// A request for pages of two rows.
 fn request(query: &str) -> QueryRequest {
-    let question = Arc::new(ParsedQuery::parse(query).unwrap());
-    QueryRequest { question, site: None, after: None, is_azure_form: false, limit: 2 }
+    let query = Arc::new(ParsedQuery::parse(query).unwrap());
+    QueryRequest { query, site: None, after: None, is_azure_form: false, limit: 2 }
 }
 
 /// Returns the value of a single-column row, as JSON.
