@@ -20,7 +20,7 @@ jobs:
     container:
       # The oldest Rust that Cargo.toml allows.
       image: rust:1.100-bookworm
-      # The tests create network namespaces, mounts and chroots, and keep their files in /dev/shm.
+      # The tests create network namespaces, mounts and chroots.
       options: --privileged --init --shm-size 16g
     steps:
       - uses: actions/checkout@v4
