@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::trend::CurveTrend;
+use super::trend::{CurveTrend, extra_warm_up};
 use super::used_space::table_bytes;
 use crate::measure::procfs::{anonymous_bytes, open_files, resident_bytes};
 use crate::rest::{MetricsSnapshot, NodeRestClient};
@@ -90,9 +90,11 @@ impl ResourceSamples {
         self.0.iter().map(|sample| (sample.at_s, sample.values[what as usize])).collect()
     }
 
-    /// Returns a quantity's trend, if there are enough samples.
+    /// Returns a quantity's trend, if there are enough samples. Memory warms up until the grains fill their budget.
     pub(super) fn trend(&self, what: SampledQuantity) -> Option<CurveTrend> {
-        CurveTrend::of(&self.points(what))
+        let is_memory = matches!(what, SampledQuantity::Resident | SampledQuantity::Anonymous);
+        let skipped = if is_memory { extra_warm_up(&self.points(SampledQuantity::Grains)) } else { 0 };
+        CurveTrend::of(&self.points(what)[skipped..])
     }
 
     pub(super) fn last(&self, what: SampledQuantity) -> f64 {

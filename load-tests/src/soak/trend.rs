@@ -54,6 +54,14 @@ impl CurveTrend {
     }
 }
 
+/// Returns the number of points to skip, so that the warm-up of the others ends when `filling` comes within 2 % of its
+/// highest value. Returns 0 if that takes more than half of the run, since the growth may then never end.
+pub(super) fn extra_warm_up(filling: &[(f64, f64)]) -> usize {
+    let highest = filling.iter().map(|point| point.1).fold(0.0, f64::max);
+    let full_at = filling[..filling.len() / 2].iter().position(|point| point.1 >= 0.98 * highest);
+    full_at.map_or(0, |at| (PARTS * at).saturating_sub(filling.len()) / (PARTS - 1))
+}
+
 /// Returns the slope of the least-squares line.
 fn slope(points: &[(f64, f64)]) -> f64 {
     let count = points.len() as f64;
@@ -100,6 +108,19 @@ mod tests {
         assert!(end.off_share() > 0.1, "{end:?}");
         let hill = curve(|second| if (700.0..1490.0).contains(&second) { 450.0 } else { 300.0 });
         assert!((hill.late - hill.early).abs() < 1.0 && hill.rise.abs() > 1.0, "{hill:?}");
+    }
+
+    #[test]
+    fn a_budget_that_fills_in_the_first_half_is_warm_up_but_hides_no_leak() {
+        let is_flat = |full_at: f64, leak_per_s: f64| {
+            let point =
+                |second: f64, leak_per_s: f64| (second, 300.0 + second.min(full_at) / 4.0 + second * leak_per_s);
+            let points = |leak_per_s| (0..1800).map(|second| point(second.into(), leak_per_s)).collect::<Vec<_>>();
+            CurveTrend::of(&points(leak_per_s)[extra_warm_up(&points(0.0))..]).unwrap().off_share() < 0.1
+        };
+        assert!(is_flat(700.0, 0.0));
+        assert!(!is_flat(700.0, 0.1));
+        assert!(!is_flat(1800.0, 0.0));
     }
 
     #[test]
