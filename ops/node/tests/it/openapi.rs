@@ -104,6 +104,7 @@ async fn each_openapi_path_allows_exactly_its_described_methods() {
 /// Returns the names that an error lists after `introduction`.
 fn listed<'a>(problem: &'a Value, introduction: &str) -> BTreeSet<&'a str> {
     let (_, names) = problem["detail"].as_str().unwrap().split_once(introduction).unwrap_or_default();
+    let names = names.split_once(" (at ").map_or(names, |(names, _)| names);
     names.split(", ").filter(|name| !name.is_empty()).collect()
 }
 
@@ -120,6 +121,8 @@ async fn a_json_body_accepts_exactly_its_described_members() {
         for (method, operation) in item.as_object().unwrap() {
             let reference = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str();
             let Some(schema) = reference.and_then(|reference| description.pointer(&reference[1..])) else { continue };
+            let is_required = operation["requestBody"]["required"] == true;
+            assert_eq!(is_required, reference != Some("#/components/schemas/NoteInput"), "{method} {path}");
             let Some(described) = schema["properties"].as_object() else { continue };
 
             // A sink's format is read before its other members.

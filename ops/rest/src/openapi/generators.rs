@@ -14,7 +14,7 @@ pub(super) fn normalise(part: &mut Value) {
         Value::Object(object) => {
             if let Some(body) = object.get_mut("requestBody") {
                 list_only_json(body);
-                remove_null_alternative(body);
+                mark_required(body);
             }
             describe_bytes(object);
             open_free_form_object(object);
@@ -37,13 +37,16 @@ fn list_only_json(body: &mut Value) {
     }
 }
 
-/// Removes the null alternative that utoipa adds to an optional request body, which may be absent but not null.
-fn remove_null_alternative(body: &mut Value) {
+/// Marks a request body as required, which utoipa omits for a referenced schema. An optional body loses the null
+/// alternative that utoipa adds, since it may be absent but not null.
+fn mark_required(body: &mut Value) {
     if let Some(schema) = body.pointer_mut("/content/application~1json/schema")
         && let Some([present, null]) = schema["oneOf"].as_array().map(Vec::as_slice)
         && null["type"] == "null"
     {
         *schema = present.clone();
+    } else {
+        body["required"] = true.into();
     }
 }
 

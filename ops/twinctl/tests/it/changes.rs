@@ -58,7 +58,7 @@ fn change_start_sends_its_flags_and_patch_verbatim() {
     assert_eq!(asked.line, "POST /api/v1/changes");
     assert_eq!(
         asked.body,
-        r#"{"id":"prices","where":"tags.sku = '4711'","desired":{"price": 2.490},"startAt":"2026-12-24T00:00:00Z","waves":[{"sites":["s-1","s-2"]},{"percent":12.5},{"percent":100}],"next":{"appliedPercent":98.0},"halt":{"rejectedPercent":2.0},"atLeast":50,"settle":"PT1800S"}"#
+        r#"{"id":"prices","where":"tags.sku = '4711'","desired":{"price": 2.490},"startAt":"2026-12-24T00:00:00Z","waves":[{"sites":["s-1","s-2"]},{"percent":12.5},{"percent":100.0}],"next":{"appliedPercent":98.0},"halt":{"rejectedPercent":2.0},"atLeast":50,"settle":"PT1800S"}"#
     );
     assert_eq!(
         operator.run(&server.url(), &["change", "start", "x", "--where", "a = 1"]).code,
@@ -190,7 +190,7 @@ fn method_change_reports_failed_and_unknown_calls() {
     let start = ["change", "start", "prices", "--where", "tags.a = 1", "--method", "reboot"];
     let ran = operator.run(&server.url(), &[&start[..], &["--payload", "[1]", "--method-timeout", "1m"]].concat());
     assert_eq!(ran.code, 0, "{ran:?}");
-    let body = r#"{"id":"prices","where":"tags.a = 1","method":{"name":"reboot","payload":[1],"timeoutSeconds":60}}"#;
+    let body = r#"{"id":"prices","where":"tags.a = 1","method":{"name":"reboot","payload":[1],"timeoutSeconds":60.0}}"#;
     server.asked();
     assert_eq!(server.asked().body, body);
     let ran = operator.run(&server.url(), &["change", "watch", "prices"]);

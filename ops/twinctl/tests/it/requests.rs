@@ -167,7 +167,7 @@ fn a_back_office_of_azures_sdk_gets_its_connection_string() {
     let connection = "HostName=127.0.0.1;SharedAccessKeyName=office;SharedAccessKey=a2V5\n";
     assert_eq!((ran.code, ran.stdout.as_str()), (0, connection));
     let asked = server.asked();
-    let body = r#"{"azureSite":"s","expiresInSeconds":3600,"name":"office","scope":"steer"}"#;
+    let body = r#"{"name":"office","scope":"steer","expiresInSeconds":3600,"azureSite":"s"}"#;
     assert_eq!((asked.line.as_str(), asked.body.as_str()), ("POST /api/v1/tokens", body));
 
     let server = Server::start([json("201 Created", made)]);

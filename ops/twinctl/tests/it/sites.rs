@@ -72,7 +72,7 @@ fn auto_keeps_the_current_cell_or_the_target_of_a_running_move() {
     let ran = Operator::new().run(&server.url(), &auto);
     let told = "site store: stays in cell rome, led by n2; automatic placement will move it to the nearest cell\n";
     assert!(ran.code == 0 && ran.stdout == told, "{ran:?}");
-    assert_eq!(sent_place(&server), serde_json::json!({"cell": "rome", "reason": null, "auto": true}));
+    assert_eq!(sent_place(&server), serde_json::json!({"cell": "rome", "auto": true}));
 
     // `--auto` does not cancel a move in progress, and automatic placement may have moved the site again by the next
     // poll.
@@ -80,7 +80,7 @@ fn auto_keeps_the_current_cell_or_the_target_of_a_running_move() {
     let server = Server::start([moving(), moving(), placed("tokyo", "null", "null")]);
     let ran = Operator::new().run(&server.url(), &auto);
     assert!(ran.code == 0 && ran.stdout.starts_with("site store: is now in cell tokyo"), "{ran:?}");
-    assert_eq!(sent_place(&server), serde_json::json!({"cell": "berlin", "reason": null, "auto": true}));
+    assert_eq!(sent_place(&server), serde_json::json!({"cell": "berlin", "auto": true}));
 }
 
 #[test]

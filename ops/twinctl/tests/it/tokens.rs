@@ -21,7 +21,7 @@ fn token_is_written_only_to_its_file() {
     assert_eq!(fs::read_to_string(&file).unwrap(), "twm.ci.shown-once\n");
     let asked = server.asked();
     assert_eq!(asked.line, "POST /api/v1/tokens");
-    assert_eq!(asked.body, r#"{"expiresInSeconds":7776000,"name":"ci","scope":"steer"}"#);
+    assert_eq!(asked.body, r#"{"name":"ci","scope":"steer","expiresInSeconds":7776000}"#);
     operator.run(&server.url(), &["site", "ls", "--token-file", "ci.token"]);
     assert_eq!(operator.run(&server.url(), &add).code, 2, "it is not overwritten");
     let bad = ["token", "add", "x", "--scope", "read", "--expires-in", "soon", "--out", "x.token"];
@@ -40,7 +40,7 @@ fn site_token_defaults_to_scope_steer() {
         (0, "token ci: scope steer at site s, written to ci.token\n"),
         "{ran:?}"
     );
-    assert_eq!(server.asked().body, r#"{"expiresInSeconds":null,"name":"ci","scope":"steer","site":"s"}"#);
+    assert_eq!(server.asked().body, r#"{"name":"ci","scope":"steer","expiresInSeconds":null,"site":"s"}"#);
     assert!(operator.run(&server.url(), &["token", "list"]).stdout.contains("ci     steer at site s  t"));
     assert_eq!(operator.run(&server.url(), &["token", "add", "x", "--out", "x.token"]).code, 2, "others need a scope");
 }
