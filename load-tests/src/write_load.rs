@@ -117,18 +117,8 @@ impl WriteLoadMeasurement {
         (self.ratio("twinmesh_entry_changes_total", "twinmesh_log_rounds_total").round() as usize).max(1)
     }
 
-    /// Bytes per row in the node's log; at least 1.
-    pub(crate) fn row_bytes(&self) -> usize {
-        (self.ratio("twinmesh_log_entry_bytes_total", "twinmesh_entry_changes_total").round() as usize).max(1)
-    }
-
     pub(crate) fn updates_per_batch(&self) -> f64 {
         self.ratio("twinmesh_messages_total", "twinmesh_batches_total")
-    }
-
-    /// Returns the average size of a batch frame in bytes. Other frames are included, but are rare under load.
-    pub(crate) fn frame_bytes(&self) -> f64 {
-        self.ratio("twinmesh_frame_bytes_received_total", "twinmesh_batches_total")
     }
 
     /// Returns the average number of frame bytes per update.

@@ -1,11 +1,7 @@
-//! Baselines: the raw throughput of the underlying components with the same bytes. Twinmesh's figures are expressed as
-//! fractions of these baselines.
+//! Baselines: the latency of the disk and of QUIC alone, which bound the latency of a durable write.
 
 mod fdatasync;
-mod process;
 mod quic_echo;
-mod redb_appends;
 
 pub(crate) use fdatasync::fdatasync;
-pub(crate) use quic_echo::{QuicEchoServer, serve as serve_echo};
-pub(crate) use redb_appends::RedbAppends;
+pub(crate) use quic_echo::{round_trips, serve as serve_echo};

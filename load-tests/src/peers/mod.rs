@@ -36,23 +36,16 @@ pub(crate) enum PeerServiceKind {
     Redis,
     /// Redis with HSET, over TLS.
     RedisHashes,
-    Etcd,
     /// An etcd cluster with three members.
     EtcdCluster,
-    Mosquitto,
 }
-
-/// The peers that a single node is compared with.
-pub(crate) const KINDS: [PeerServiceKind; 4] =
-    [PeerServiceKind::Redis, PeerServiceKind::RedisHashes, PeerServiceKind::Etcd, PeerServiceKind::Mosquitto];
 
 impl PeerServiceKind {
     /// The name of the service's executable.
     pub(crate) fn program(self) -> &'static str {
         match self {
             Self::Redis | Self::RedisHashes => "redis-server",
-            Self::Etcd | Self::EtcdCluster => "etcd",
-            Self::Mosquitto => "mosquitto",
+            Self::EtcdCluster => "etcd",
         }
     }
 
@@ -61,9 +54,7 @@ impl PeerServiceKind {
         match self {
             Self::Redis => "Redis SET",
             Self::RedisHashes => "Redis HSET with TLS",
-            Self::Etcd => "etcd put",
             Self::EtcdCluster => "put to three etcd members",
-            Self::Mosquitto => "mosquitto QoS 1 publish",
         }
     }
 
@@ -71,11 +62,7 @@ impl PeerServiceKind {
     pub(crate) fn durability(self) -> &'static str {
         match self {
             Self::Redis | Self::RedisHashes => "AOF with appendfsync always, no RDB snapshots, no AOF rewrites",
-            Self::Etcd => "its default: WAL synced before the ack; gRPC",
             Self::EtcdCluster => "its default: WALs of two members synced before the ack; gRPC to the leader",
-            Self::Mosquitto => {
-                "retained, persistence with autosave each second: acked before it is on the disk, weaker than ours"
-            }
         }
     }
 }
@@ -127,7 +114,7 @@ impl ClientWriteSequence {
 /// Starts mosquitto with TLS and without a write load, for a benchmark that has its own clients. Returns its process,
 /// address and certificate, or `None` if it is not installed.
 pub(crate) async fn start_mosquitto(dir: &Path) -> anyhow::Result<Option<(PeerProcess, SocketAddr, String)>> {
-    let Some(program) = process::find(PeerServiceKind::Mosquitto.program()) else { return Ok(None) };
+    let Some(program) = process::find("mosquitto") else { return Ok(None) };
     mosquitto::start_with_tls(&program, dir).await.map(Some)
 }
 
@@ -144,11 +131,9 @@ impl PeerService {
                 certificate = pem;
                 one((process, addr))
             }
-            PeerServiceKind::Etcd => etcd::start(&program, dir, 1).await?,
             PeerServiceKind::EtcdCluster => etcd::start(&program, dir, 3).await?,
-            PeerServiceKind::Mosquitto => one(mosquitto::start(&program, dir).await?),
         };
-        let version = process::version(kind, &program);
+        let version = process::version(&program);
         Ok(Some(Self { kind, version, addr, certificate, processes, load }))
     }
 
@@ -181,8 +166,7 @@ impl PeerService {
         match self.kind {
             PeerServiceKind::Redis => load!(redis::connect),
             PeerServiceKind::RedisHashes => load!(redis::connect_for_hashes, &trusted(self.addr, &self.certificate)?),
-            PeerServiceKind::Etcd | PeerServiceKind::EtcdCluster => load!(etcd::connect),
-            PeerServiceKind::Mosquitto => load!(mosquitto::connect),
+            PeerServiceKind::EtcdCluster => load!(etcd::connect),
         }
     }
 }

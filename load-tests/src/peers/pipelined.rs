@@ -1,7 +1,5 @@
 //! A client that keeps a window of requests in flight on one TCP connection.
 
-use std::net::SocketAddr;
-
 use anyhow::bail;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -21,55 +19,19 @@ pub(crate) trait PipelinedProtocol: Send + 'static {
     fn take(&mut self, input: &[u8]) -> anyhow::Result<(usize, usize)>;
 }
 
-/// A pipelining client. Refills its window in one write once half of the requests are acknowledged, or all of them if
-/// it was created with `whole` set.
+/// A pipelining client. Sends a whole window in one write, once the previous one is acknowledged.
 pub(crate) struct PipelinedClient<P, S = TcpStream> {
     stream: S,
     protocol: P,
     window: usize,
-    refill_at: usize,
     under_way: usize,
     out: Vec<u8>,
     input: Vec<u8>,
 }
 
-impl<P: PipelinedProtocol> PipelinedClient<P> {
-    /// Connects, sends the bytes `greeting.0`, and waits for `greeting.1` acknowledgements.
-    pub(crate) async fn connect(
-        addr: SocketAddr,
-        protocol: P,
-        window: (usize, bool),
-        greeting: (Vec<u8>, usize),
-    ) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(addr).await?;
-        stream.set_nodelay(true)?;
-        Self::over(stream, protocol, window, greeting).await
-    }
-}
-
 impl<P: PipelinedProtocol, S: AsyncRead + AsyncWrite + Unpin> PipelinedClient<P, S> {
-    /// Like [`PipelinedClient::connect`], over a connected stream.
-    pub(crate) async fn over(
-        stream: S,
-        protocol: P,
-        (window, whole): (usize, bool),
-        (greeting, greeted): (Vec<u8>, usize),
-    ) -> anyhow::Result<Self> {
-        let refill_at = if whole { 0 } else { window / 2 };
-        let mut client =
-            Self { stream, protocol, window, refill_at, under_way: greeted, out: greeting, input: Vec::new() };
-        client.write().await?;
-        while client.under_way > 0 {
-            client.read().await?;
-        }
-        Ok(client)
-    }
-
-    async fn write(&mut self) -> anyhow::Result<()> {
-        self.stream.write_all(&self.out).await?;
-        self.stream.flush().await?;
-        self.out.clear();
-        Ok(())
+    pub(crate) const fn new(stream: S, protocol: P, window: usize) -> Self {
+        Self { stream, protocol, window, under_way: 0, out: Vec::new(), input: Vec::new() }
     }
 
     /// Reads the available replies, and returns the number of requests that they acknowledge.
@@ -92,12 +54,14 @@ impl<P: PipelinedProtocol, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> C
     for PipelinedClient<P, S>
 {
     async fn step(&mut self) -> anyhow::Result<u64> {
-        if self.under_way <= self.refill_at {
+        if self.under_way == 0 {
             while self.under_way < self.window {
                 self.protocol.put(&mut self.out);
                 self.under_way += 1;
             }
-            self.write().await?;
+            self.stream.write_all(&self.out).await?;
+            self.stream.flush().await?;
+            self.out.clear();
         }
         self.read().await
     }

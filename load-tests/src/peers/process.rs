@@ -10,8 +10,6 @@ use anyhow::{Context as _, bail};
 use tokio::net::TcpStream;
 use twin_node_harness::Process;
 
-use crate::peers::PeerServiceKind;
-
 /// Timeout for a started peer to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Directories with servers that are not in every user's PATH.
@@ -75,9 +73,8 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 }
 
 /// The version that the program reports.
-pub(crate) fn version(kind: PeerServiceKind, program: &Path) -> String {
-    let flag = if kind == PeerServiceKind::Mosquitto { "-h" } else { "--version" };
-    let output = Command::new(program).arg(flag).stdin(Stdio::null()).output();
+pub(crate) fn version(program: &Path) -> String {
+    let output = Command::new(program).arg("--version").stdin(Stdio::null()).output();
     let text = output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     version_in(&text).unwrap_or("unknown version").to_owned()
 }

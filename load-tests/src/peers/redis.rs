@@ -52,8 +52,10 @@ pub(super) async fn connect(
     writes: ClientWriteSequence,
     window: usize,
 ) -> anyhow::Result<PipelinedClient<RedisProtocol>> {
+    let stream = tokio::net::TcpStream::connect(addr).await?;
+    stream.set_nodelay(true)?;
     // Send whole windows, as redis-benchmark does: each takes one iteration of Redis's event loop, and one fsync.
-    PipelinedClient::connect(addr, RedisProtocol(writes), (window, true), (Vec::new(), 0)).await
+    Ok(PipelinedClient::new(stream, RedisProtocol(writes), window))
 }
 
 /// The subset of the Redis serialization protocol that SET needs.
@@ -93,7 +95,7 @@ pub(super) async fn connect_for_hashes(
 ) -> anyhow::Result<PipelinedClient<HashProtocol, TlsStream<TcpStream>>> {
     let fields = (0..PREPARED as u64).map(|number| HashFields::of(&writes.load.documents.value(number))).collect();
     let stream = server.agree(server.reach(std::net::Ipv4Addr::LOCALHOST).await?).await?;
-    PipelinedClient::over(stream, HashProtocol { writes, fields }, (window, true), (Vec::new(), 0)).await
+    Ok(PipelinedClient::new(stream, HashProtocol { writes, fields }, window))
 }
 
 /// The subset of the Redis serialization protocol that HSET needs.

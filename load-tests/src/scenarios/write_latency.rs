@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::baselines::{QuicEchoServer, fdatasync};
+use crate::baselines::{fdatasync, round_trips};
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
 use crate::fleet::ReportStyle;
@@ -32,7 +32,6 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let stage = NodeWithFleet::set(bench, cold, hot, &documents)?;
     let dir = bench.directory("w2")?;
     let runtime = bench.runtime.handle().clone();
-    let echo = runtime.block_on(async { QuicEchoServer::start(&dir) })?;
     runtime.block_on(stage.fleet.report_all())?;
     let capacity_per_s = if let Some(per_s) = bench.writes_per_s {
         per_s
@@ -46,7 +45,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("fdatasync and a QUIC round trip, repeat {}", repeat + 1));
         let syncs = fdatasync(&dir.join("sync"), bench.plan.baseline)?;
-        let echoed = runtime.block_on(echo.paced(DOCUMENT_BYTES, bench.arrivals(LOW_PER_S, 1)))?;
+        let echoed = runtime.block_on(round_trips(&dir, DOCUMENT_BYTES, bench.arrivals(LOW_PER_S, 1)))?;
         floor.push(WriteLatencyFloor { syncs, round_trip_ms: echoed.ms(0.5) });
         bench.doing(format!("{LOW_PER_S} updates a second, repeat {}", repeat + 1));
         low.push(at(bench, &stage, LOW_PER_S, bench.plan.slice)?.opened);

@@ -3,19 +3,18 @@
 //! The node has 100,000 registered twins. Ten gateways, each with 2,500 reporting devices, send 300 B documents in a
 //! closed loop, with 256 updates per call and up to 1,024 unacknowledged updates per gateway. An update counts when the
 //! SDK reports its ack. Each repeat measures reports as documents (`report_all`), then as prepared properties
-//! (`update_all`), then the baselines and the peer systems, such as Redis. The same load with smaller calls gives the
+//! (`update_all`), then the peer systems, such as Redis. The same load with smaller calls gives the
 //! curve of throughput by batch size.
 
 use anyhow::Context as _;
 
-use crate::baselines::{QuicEchoServer, RedbAppends};
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
 use crate::fleet::ReportStyle;
 use crate::measure::MedianWithRange;
 use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
-use crate::peers::{ComparedPeer, KINDS, PeerServiceKind};
+use crate::peers::{ComparedPeer, PeerServiceKind};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::NodeWithFleet;
 use crate::write_load::{WriteLoadMeasurement, write_slice};
@@ -24,7 +23,7 @@ use crate::write_load::{WriteLoadMeasurement, write_slice};
 const BATCHES: [u32; 3] = [1, 16, 64];
 /// Minimum number of checkpoints that the measurement must span.
 const CHECKPOINTS_MIN: f64 = 2.0;
-/// The peers that W1 has a target against, each with the multiple of the peer's rate that the node must reach.
+/// The peers, each with the multiple of the peer's rate that the node must reach.
 const GOALS: [(PeerServiceKind, f64); 2] = [(PeerServiceKind::Redis, 1.3), (PeerServiceKind::RedisHashes, 2.0)];
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
@@ -32,37 +31,23 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let hot = bench.plan.hot_per_gateway;
     let cold = bench.plan.registered.saturating_sub(u64::from(hot) * u64::from(GATEWAYS));
     let stage = NodeWithFleet::set(bench, cold, hot, &documents)?;
-    let dir = bench.directory("w1")?;
 
-    let mut beside = ComparedPeer::start(bench, "W1", &KINDS, &documents)?;
-    let mut appends = RedbAppends::create(&dir.join("raw.redb"))?;
-    let echo_dir = bench.directory("echo")?;
-    let echo = bench.runtime.handle().clone().block_on(async { QuicEchoServer::start(&echo_dir) })?;
+    let mut beside = ComparedPeer::start(bench, "W1", &GOALS.map(|(kind, _)| kind), &documents)?;
     let mut slices = Vec::new();
     let mut prepared = Vec::new();
-    let mut raw = Vec::new();
-    let mut echoed = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates, repeat {}", repeat + 1));
         // Measure for twice as long, so that the slice includes a checkpoint.
         let slice = write_slice(bench, &stage, BATCH, ReportStyle::Documents, 2 * bench.plan.write_slice)?;
         bench.doing(format!("updates by prepared properties, repeat {}", repeat + 1));
         prepared.push(write_slice(bench, &stage, BATCH, ReportStyle::Properties, bench.plan.write_slice)?);
-        bench.doing(format!("baselines, repeat {}", repeat + 1));
-        raw.push(appends.run(slice.rows_per_round(), slice.row_bytes(), bench.plan.baseline)?);
-        let plan = bench.plan.clone();
-        let runtime = bench.runtime.handle().clone();
-        let frame_bytes = slice.frame_bytes() as usize;
-        let frames =
-            runtime.block_on(echo.run(GATEWAYS as usize, frame_bytes, true, plan.settle / 4, plan.baseline))?;
-        echoed.push(frames.per_s() * slice.updates_per_batch());
         slices.push(slice);
         for beside in &mut beside {
             beside.write(bench, &[stage.node()?.pid()])?;
         }
     }
     let generator_us = stage.fleet.generator_us();
-    figures(bench, &slices, &prepared, generator_us, [&raw, &echoed], &beside);
+    figures(bench, &slices, &prepared, generator_us, &beside);
     drop(beside);
     curve(bench, &stage)?;
     stage.end(bench)
@@ -73,7 +58,6 @@ fn figures(
     slices: &[WriteLoadMeasurement],
     prepared: &[WriteLoadMeasurement],
     generator_us: f64,
-    baselines: [&Vec<f64>; 2],
     beside: &[ComparedPeer],
 ) {
     let per = |figure: fn(&WriteLoadMeasurement) -> f64| slices.iter().map(figure).collect::<Vec<f64>>();
@@ -81,14 +65,10 @@ fn figures(
     let updates = per(WriteLoadMeasurement::updates_per_s);
     let prepared_per_s = by_properties(WriteLoadMeasurement::updates_per_s);
     bench.writes_per_s = Some(MedianWithRange::of(updates.iter().copied()).median);
-    let [raw, echoed] = baselines;
 
     let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
-    put(MeasuredFigure::new("W1", "durable reported updates", "/s", updates.clone())
-        .share_of("raw redb appends", raw)
-        .note("as documents: `report_all`"));
+    put(MeasuredFigure::new("W1", "durable reported updates", "/s", updates.clone()).note("as documents: `report_all`"));
     put(MeasuredFigure::new("W1", "the same by prepared properties", "/s", prepared_per_s.clone())
-        .share_of("raw redb appends", raw)
         .note("the SDK's cheapest way: `update_all`"));
 
     for beside in beside {
@@ -105,8 +85,6 @@ fn figures(
         beside.figures("W1").into_iter().for_each(&mut put);
     }
 
-    put(MeasuredFigure::new("W1", "raw durable redb appends, same rows and rounds", "/s", raw.clone()));
-    put(MeasuredFigure::new("W1", "QUIC echo of the same frames, in updates", "/s", echoed.clone()));
     put(MeasuredFigure::new(
         "W1",
         "state checkpoints that it went through",

@@ -23,18 +23,11 @@ fn figure<'a>(report: &'a serde_json::Value, scenario: &str, name: &str) -> &'a 
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn update_rate_is_reported_with_its_baselines() {
+fn update_rate_is_reported_with_its_cpu_time() {
     let (table, report) = tiny("W1");
-    for name in [
-        "durable reported updates",
-        "raw durable redb appends",
-        "QUIC echo",
-        "CPU of the node",
-        "durable updates in calls of 1",
-    ] {
+    for name in ["durable reported updates", "CPU of the node", "durable updates in calls of 1"] {
         assert!(median(&report, "W1", name) > 0.0, "{name} in {report}");
     }
-    assert!(table.contains("of raw redb appends"), "{table}");
     assert!(table.contains("TOO NOISY TO BELIEVE") || !cfg!(debug_assertions), "{table}");
 }
 
