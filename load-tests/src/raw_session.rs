@@ -12,7 +12,7 @@ use twin_transports::auth::{export, proof_input};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::endpoint::connect;
 use twin_transports::frames::device::{Attach, AttachItem};
-use twin_transports::frames::session::{Hello, Open, PROTOCOL_VERSION, Proof, StreamClass};
+use twin_transports::frames::session::{Hello, Open, Proof, StreamClass};
 use twin_transports::limits::FRAME_BYTES_MAX;
 
 /// A gateway's identity besides its name: its outbox id, and the boot number that counts how often the outbox was
@@ -53,20 +53,10 @@ impl RawGatewaySession {
         let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX);
 
         let hello = Hello {
-            protocol: PROTOCOL_VERSION,
-            site: credentials.site.clone(),
-            name: credentials.name.clone(),
-            product_key: credentials.product_key.clone(),
             nonce: rand::random(),
-            outbox: run.outbox,
-            boot: run.boot,
             boot_nonce: run.boot_nonce,
             agent,
-            desired_many: true,
-            credit: false,
-            by_certificate: false,
-            lan: None,
-            follows_outage: false,
+            ..Hello::new(credentials, run.outbox, run.boot)
         };
         writer.put(&Open { class: StreamClass::Control }.into())?;
         writer.put(&hello.clone().into())?;

@@ -9,6 +9,11 @@ pub fn unreadable(what: impl std::fmt::Display, error: impl std::fmt::Display) -
     Refusal::Unavailable { message: format!("stored state of {what} cannot be read: {error}"), retry_after_ms: 10_000 }
 }
 
+/// The refusal for a failure of the random number generator.
+pub(crate) fn no_entropy<E>(_: E) -> Refusal {
+    Refusal::Unavailable { message: "the system random number generator failed".to_owned(), retry_after_ms: 1000 }
+}
+
 /// Returns `found`, a result computed from rows that the caller is about to write. If `found` is an error, first
 /// confirms that this node is still the leader.
 ///

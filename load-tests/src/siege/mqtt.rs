@@ -11,13 +11,13 @@ use super::clients::LegitimateClients;
 use super::crowd::{AttackerConnectCounter, besieged_by};
 use super::node::BesiegedNode;
 use super::one_host::besieged_by_one_host;
+use super::rest::tell;
 use super::usage::SiegeResourceMonitor;
 use super::{HOSTILE, SiegeSize};
 use crate::bench::BenchmarkContext;
 use crate::measure::procfs::open_files;
 use crate::mqtt::device::{BrokerEndpoint, MqttDevice};
 use crate::mqtt::node::trusted;
-use crate::output::{FigureTarget, MeasuredFigure};
 use crate::stage::SITE;
 
 /// The id of the legitimate MQTT device, which has a valid key.
@@ -69,7 +69,7 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     let behave = move |number, arrival| behave(number, broker.clone(), arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node, before))?;
     let seen = watched.end()?;
-    tell(bench, SIEGE, kept);
+    tell(bench, SIEGE, kept, UNAUTHENTICATED_MAX + WAITING_MAX + OTHER_FILES);
     clients.end(bench, SIEGE, false)?;
     seen.tell(bench, SIEGE)
 }
@@ -81,7 +81,7 @@ pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize
     let before = open_files(node.process.pid())?;
     let watched = SiegeResourceMonitor::begin(&node)?;
     let (kept, seen) = besieged_by_one_host(scale, broker.addr, &clients, watched, || kept(&node, before))?;
-    tell(bench, SIEGE, kept);
+    tell(bench, SIEGE, kept, UNAUTHENTICATED_MAX + WAITING_MAX + OTHER_FILES);
     clients.end(bench, SIEGE, false)?;
     seen.tell(bench, SIEGE)
 }
@@ -91,12 +91,4 @@ pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize
 fn kept(node: &BesiegedNode, files_before: u64) -> anyhow::Result<(f64, f64)> {
     let files = open_files(node.process.pid())?.saturating_sub(files_before);
     Ok((files as f64, node.metric("twinmesh_mqtt_refused_total{reason=\"crowded\"}")?))
-}
-
-fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64)) {
-    let most = FigureTarget::AtMost((UNAUTHENTICATED_MAX + WAITING_MAX + OTHER_FILES) as f64);
-    bench.figures.push(MeasuredFigure::once(siege, "strangers that are kept", "", kept).target(most));
-    bench
-        .figures
-        .push(MeasuredFigure::once(siege, "strangers that were cut", "", cut).target(FigureTarget::AtLeast(1.0)));
 }

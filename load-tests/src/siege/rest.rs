@@ -49,7 +49,7 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     let behave = move |number, arrival| behave(number, addr, arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node))?;
     let seen = watched.end()?;
-    tell(bench, SIEGE, kept);
+    tell(bench, SIEGE, kept, UNAUTHENTICATED_HTTP_MAX);
     clients.end(bench, SIEGE, false)?;
     seen.tell(bench, SIEGE)
 }
@@ -60,8 +60,8 @@ pub(super) fn kept(node: &BesiegedNode) -> anyhow::Result<(f64, f64)> {
     Ok((node.metric("twinmesh_http_strangers")?, node.metric("twinmesh_http_strangers_cut_total")?))
 }
 
-pub(super) fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64)) {
-    let most = FigureTarget::AtMost(UNAUTHENTICATED_HTTP_MAX as f64);
+pub(super) fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64), kept_max: usize) {
+    let most = FigureTarget::AtMost(kept_max as f64);
     bench.figures.push(MeasuredFigure::once(siege, "strangers that are kept", "", kept).target(most));
     bench
         .figures

@@ -4,6 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use twin_node::limits::UNAUTHENTICATED_HTTP_MAX;
 use twin_node_harness::http::Endpoint;
 
 use super::SiegeSize;
@@ -69,7 +70,7 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     let behave = move |number, arrival| behave(number, door.clone(), arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node))?;
     let seen = watched.end()?;
-    tell(bench, SIEGE, kept);
+    tell(bench, SIEGE, kept, UNAUTHENTICATED_HTTP_MAX);
     clients.end(bench, SIEGE, true)?;
     seen.tell(bench, SIEGE)
 }
@@ -81,7 +82,7 @@ pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize
     let clients = LegitimateClients::begin(&node)?;
     let watched = SiegeResourceMonitor::begin(&node)?;
     let (kept, seen) = besieged_by_one_host(scale, node.door.addr, &clients, watched, || kept(&node))?;
-    tell(bench, SIEGE, kept);
+    tell(bench, SIEGE, kept, UNAUTHENTICATED_HTTP_MAX);
     clients.end(bench, SIEGE, false)?;
     seen.tell(bench, SIEGE)
 }

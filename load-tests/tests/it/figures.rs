@@ -1,20 +1,20 @@
-use std::process::Command;
+use std::process::{Command, Output};
+
+/// Runs a command, and returns its output and its JSON, which is null if it wrote none.
+pub(crate) fn attempt(args: &[&str]) -> (Output, serde_json::Value) {
+    let dir = tempfile::tempdir().unwrap();
+    let json = dir.path().join("figures.json");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"));
+    let output = command.args(args).arg("--dir").arg(dir.path()).arg("--json").arg(&json).output().unwrap();
+    println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    (output, std::fs::read(json).map_or_default(|json| serde_json::from_slice(&json).unwrap()))
+}
 
 /// Runs a command that must succeed, and returns its standard output and its JSON.
 pub(crate) fn run(args: &[&str]) -> (String, serde_json::Value) {
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("figures.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
-        .args(args)
-        .arg("--dir")
-        .arg(dir.path())
-        .arg("--json")
-        .arg(&json)
-        .output()
-        .unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    (stdout, serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap())
+    let (output, json) = attempt(args);
+    assert!(output.status.success() && !json.is_null());
+    (String::from_utf8(output.stdout).unwrap(), json)
 }
 
 #[test]

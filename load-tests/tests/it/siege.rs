@@ -1,6 +1,6 @@
-use std::process::Command;
-
 use twin_visible_skip::skipped;
+
+use crate::figures::attempt;
 
 /// Attacker counts. They exceed the node's limit on unauthenticated connections, but are small enough for the
 /// handshakes to finish within seconds.
@@ -11,23 +11,14 @@ const HANDSHAKES: &str = "300";
 /// Runs a short siege of this kind, and returns its figures. Targets may be missed on a slow machine or in a debug
 /// build.
 fn besiege(kind: &str, attackers: &str) -> Option<serde_json::Value> {
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("siege.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
-        .args(["siege", "--seconds", "1", "--attackers", attackers, "--only", kind, "--dir"])
-        .arg(dir.path())
-        .arg("--json")
-        .arg(&json)
-        .output()
-        .unwrap();
+    let (output, figures) = attempt(&["siege", "--seconds", "1", "--attackers", attackers, "--only", kind]);
     let said = String::from_utf8_lossy(&output.stderr);
     if said.contains("open files") {
         skipped(&format!("a siege ({kind}): {said}"));
         return None;
     }
-    println!("{}", String::from_utf8_lossy(&output.stdout));
-    let written = std::fs::read_to_string(json).unwrap();
-    Some(serde_json::from_str(&written).unwrap_or_else(|error| panic!("{error}: {said}")))
+    assert!(!figures.is_null());
+    Some(figures)
 }
 
 /// Asserts that the figures whose names start with `names` met their targets. Use it only for figures that do not

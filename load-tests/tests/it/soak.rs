@@ -1,22 +1,11 @@
-use std::process::Command;
+use crate::figures::attempt;
 
 /// Runs a short soak. Returns whether it succeeded, its standard output and its JSON.
 fn soak(args: &[&str]) -> (bool, String, serde_json::Value) {
-    let dir = tempfile::tempdir().unwrap();
-    let json = dir.path().join("soak.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
-        .args(["soak", "--gateways", "2", "--devices", "20", "--registered", "1000"])
-        .args(args)
-        .arg("--dir")
-        .arg(dir.path())
-        .arg("--json")
-        .arg(&json)
-        .output()
-        .unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    let written = std::fs::read_to_string(json)
-        .unwrap_or_else(|error| panic!("{error}: {stdout}{}", String::from_utf8_lossy(&output.stderr)));
-    (output.status.success(), stdout, serde_json::from_str(&written).unwrap())
+    let (output, json) =
+        attempt(&[&["soak", "--gateways", "2", "--devices", "20", "--registered", "1000"], args].concat());
+    assert!(!json.is_null());
+    (output.status.success(), String::from_utf8(output.stdout).unwrap(), json)
 }
 
 fn figure<'a>(report: &'a serde_json::Value, name: &str) -> &'a serde_json::Value {

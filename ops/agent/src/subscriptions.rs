@@ -3,6 +3,7 @@
 //! A subscriber keeps only the ids of changed twins, so a slow subscriber skips versions and never blocks another.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::mem::DropGuard;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -91,7 +92,14 @@ impl Subscriptions {
         drop(calls);
         subscriber.calls.lock().push_back((id, call));
         subscriber.woken.notify_one();
-        let open = OpenCall { id, subscriptions: Arc::clone(self), subscriber: Arc::downgrade(&subscriber) };
+
+        // Remove the call when its caller stops waiting, so that a stalled program does not execute it much later.
+        let open = DropGuard::new((Arc::clone(self), Arc::downgrade(&subscriber)), move |(all, subscriber)| {
+            all.calls.lock().1.remove(&id);
+            if let Some(subscriber) = subscriber.upgrade() {
+                subscriber.calls.lock().retain(|(queued, _)| *queued != id);
+            }
+        });
         Some(async move {
             let _open = open;
             answer.await.unwrap_or_else(|_| MethodAnswer::new(503, "the agent is stopping"))
@@ -101,23 +109,6 @@ impl Subscriptions {
     /// Delivers a program's answer to a call. Returns `false` if the call is unknown, answered or timed out.
     pub(crate) fn answer(&self, id: u64, answer: MethodAnswer) -> bool {
         self.calls.lock().1.remove(&id).is_some_and(|sender| sender.send(answer).is_ok())
-    }
-}
-
-/// A guard that removes a method call when its caller stops waiting, so that a stalled program does not execute the
-/// call much later.
-struct OpenCall {
-    id: u64,
-    subscriptions: Arc<Subscriptions>,
-    subscriber: Weak<Subscriber>,
-}
-
-impl Drop for OpenCall {
-    fn drop(&mut self) {
-        self.subscriptions.calls.lock().1.remove(&self.id);
-        if let Some(subscriber) = self.subscriber.upgrade() {
-            subscriber.calls.lock().retain(|(id, _)| *id != self.id);
-        }
     }
 }
 

@@ -14,7 +14,6 @@
 //!
 //! [`NodeOptions::begin_empty`]: crate::NodeOptions::begin_empty
 
-use std::fmt::Write as _;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -216,11 +215,7 @@ impl OwnCaRecord for NodeCaRecord {
 fn random_id() -> Result<String, IdentityError> {
     let mut bytes = [0; ID_BYTES];
     ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| IdentityError::Entropy)?;
-    Ok(bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    }))
+    Ok(hex::encode(bytes))
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {

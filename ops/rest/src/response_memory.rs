@@ -2,7 +2,6 @@
 //! still unsent.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
@@ -96,7 +95,7 @@ pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<Ht
     // connection.
     let chunks = (0..length).step_by(ANSWER_CHUNK_BYTES).map(move |from| {
         let _counted = &permit;
-        Ok::<_, Infallible>(Bytes::copy_from_slice(&json[from..length.min(from + ANSWER_CHUNK_BYTES)]))
+        Ok::<_, !>(Bytes::copy_from_slice(&json[from..length.min(from + ANSWER_CHUNK_BYTES)]))
     });
     Ok(response.body(SizedStream::new(length as u64, stream::iter(chunks))))
 }

@@ -16,7 +16,6 @@ use crate::state_file;
 
 /// The name of the record's file in the state folder.
 const FILE: &str = "handled.json";
-const VERSION: u32 = 1;
 
 /// The way in which a dead letter was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,12 +34,6 @@ pub(crate) struct HandledDeadLetter {
     /// The number of state messages that the letter covered.
     pub(crate) rows: u64,
     pub(crate) how: DeadLetterAction,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct HandledLettersFile {
-    version: u32,
-    letters: BTreeMap<u64, HandledDeadLetter>,
 }
 
 /// Why the record of handled dead letters cannot be used.
@@ -71,29 +64,14 @@ pub(crate) struct HandledDeadLetters(BTreeMap<u64, HandledDeadLetter>);
 impl HandledDeadLetters {
     pub(crate) fn load(folder: &Path) -> Result<Self, HandledError> {
         let path = folder.join(FILE);
-        let bytes = match state_file::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(source) => return Err(HandledError::File { path, source }),
-        };
-        let written: Result<HandledLettersFile, _> = serde_json::from_slice(&bytes);
-        match written {
-            Ok(written) if written.version == VERSION => Ok(Self(written.letters)),
-            Ok(HandledLettersFile { version, .. }) => {
-                let message = format!("unsupported version {version}, expected {VERSION}");
-                Err(HandledError::Content { path, message })
-            }
-            Err(error) => Err(HandledError::Content { path, message: error.to_string() }),
-        }
+        let loaded =
+            state_file::load(&path, "letters").map_err(|source| HandledError::File { path: path.clone(), source })?;
+        loaded.map(Self).map_err(|message| HandledError::Content { path, message })
     }
 
     pub(crate) fn save(&self, folder: &Path) -> Result<(), HandledError> {
-        let path = folder.join(FILE);
-        let written = HandledLettersFile { version: VERSION, letters: self.0.clone() };
-        serde_json::to_vec(&written)
-            .map_err(io::Error::from)
-            .and_then(|bytes| state_file::write(folder, FILE, &bytes))
-            .map_err(|source| HandledError::File { path, source })
+        state_file::save(folder, FILE, "letters", &self.0)
+            .map_err(|source| HandledError::File { path: folder.join(FILE), source })
     }
 
     /// Records how a letter was handled, replacing any earlier record of it. Beyond `HANDLED_MAX` records, the oldest

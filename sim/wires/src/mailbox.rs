@@ -141,10 +141,8 @@ impl Mailbox {
                 reply = if to.starts_with("unknown") { "550 no such user" } else { reply };
             } else if line == "DATA" {
                 stream.write_all(b"354 go on\r\n")?;
-                let message = lines
-                    .by_ref()
-                    .take_while(|line| line != ".")
-                    .map(|line| line.strip_prefix('.').unwrap_or(&line).to_owned());
+                let message =
+                    lines.by_ref().take_while(|line| line != ".").map(|line| line.trim_prefix('.').to_owned());
                 let mail = Mail::parse(to.clone(), &message.collect::<Vec<_>>().join("\r\n"));
                 match self.reply_to(".") {
                     Some(refusal) => reply = refusal,

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::mem::DropGuard;
 
 use bytes::Bytes;
 use serde::de::{Deserializer, Visitor};
@@ -18,14 +19,7 @@ thread_local! {
 
 /// Runs `decode`, during which [`bytes()`] returns slices of `record` instead of copies.
 pub(crate) fn within<T>(record: &Bytes, decode: impl FnOnce() -> T) -> T {
-    /// Clears the thread's shared record when dropped, also if decoding panics.
-    struct SharedBufferGuard;
-    impl Drop for SharedBufferGuard {
-        fn drop(&mut self) {
-            RECORD.set(None);
-        }
-    }
-    let _reset = SharedBufferGuard;
+    let _reset = DropGuard::new((), |()| RECORD.set(None));
     RECORD.set(Some(record.clone()));
     decode()
 }

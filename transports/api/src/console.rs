@@ -16,8 +16,7 @@ pub struct ConsoleCode {
 /// The request that exchanges a one-time code for a token.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CodeExchange {
-    #[serde(default)]
-    pub code: String,
+    pub code: Option<String>,
 }
 
 /// The request for a sign-in link by e-mail.

@@ -31,7 +31,7 @@ impl BatchLine<'_> {
             body.extend_from_slice(open);
             body.extend_from_slice(format!(",\"idempotencyKey\":{}}}", Value::from(key)).as_bytes());
         } else {
-            body.extend_from_slice(self.json.strip_suffix(b"\n").unwrap_or(self.json));
+            body.extend_from_slice(self.json.trim_suffix(b"\n"));
         }
         body.push(b'\n');
     }

@@ -1,7 +1,6 @@
 //! A session on one connection: packet ids, flow control and acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -197,7 +196,7 @@ impl Client {
 
     /// Keeps the connection alive without reading from it. For use while the caller cannot accept more messages.
     /// Cancel-safe.
-    pub async fn keep_alive(&mut self) -> Infallible {
+    pub async fn keep_alive(&mut self) -> ! {
         self.writer.run().await
     }
 

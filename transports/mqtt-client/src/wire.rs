@@ -1,6 +1,5 @@
 //! The read and write halves of a connection. All async methods are cancel-safe.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::time::Duration;
@@ -121,7 +120,7 @@ impl Writer {
     ///
     /// A write error is ignored, so that the reader can still receive the broker's last messages, such as the will
     /// messages that the broker sends when it shuts down. The reader then detects the failure.
-    pub(crate) async fn run(&mut self) -> Infallible {
+    pub(crate) async fn run(&mut self) -> ! {
         while self.flush().await.is_ok() {
             sleep_until(self.last_queued_at + self.ping_interval).await;
             self.ping().expect("the queue is empty");

@@ -65,13 +65,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
     pub(crate) async fn attach(&self) -> Result<(), DisconnectReason> {
         let mut saw = AttachmentNo::default();
         loop {
-            let attach = TwinCommand::Attach {
-                sender: self.sender.clone(),
-                saw,
-                may_create: false,
-                is_new: true,
-                knows: <_>::default(),
-            };
+            let attach = TwinCommand::attach(self.sender.clone(), saw);
             match self.ask(attach, 0).await? {
                 Ok(CommandAnswer::Held(held)) if held.last > saw => saw = held.last,
                 Ok(answer) => {

@@ -172,12 +172,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 mod tests {
     use std::sync::Arc;
     use std::time::Duration;
-    use twin_core::later_writes::OpenChanges;
 
     use parking_lot::Mutex;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio::time::sleep_until;
-    use twin_core::command::Precondition;
     use twin_core::ids::TwinId;
     use twin_core::numbers::{Floor, WallTime};
     use twin_core::twin::{StepContext, Twin};
@@ -187,20 +185,14 @@ mod tests {
     use crate::scripted::session;
 
     fn step(twin: &Mutex<Twin>, command: TwinCommand) -> Result<CommandAnswer, twin_core::refusal::Refusal> {
-        let context = StepContext {
-            now: WallTime::new(0),
-            floor: Floor::new(0),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(WallTime::new(0), Floor::new(0));
         twin.lock().step(command, context).answer
     }
 
     fn desire(twin: &Mutex<Twin>, price: i64) {
         let desired = Value::Object([("price".into(), price.into())].into());
         let tags = Value::empty_object();
-        step(twin, TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }).unwrap();
+        step(twin, TwinCommand::put(None, tags, desired)).unwrap();
     }
 
     /// Reads the next PUBLISH, asserts that it has this payload, and returns its packet id.

@@ -6,8 +6,6 @@
 //! A provisioning connection does not attach the twin. It replaces the device's previous provisioning connection, but
 //! not its hub connection.
 
-use std::convert::Infallible;
-
 use mqtt_proto::{QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
@@ -67,7 +65,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     device: &TwinId,
     hub: &str,
     audit: &impl Fn(&str),
-) -> Result<Infallible, DisconnectReason> {
+) -> Result<!, DisconnectReason> {
     wire.accept_connect(SessionState { is_resumed: false, kept_seconds: 0 }, device.as_str()).await?;
     loop {
         match wire.take()? {

@@ -13,9 +13,7 @@ use twin_core::numbers::{OutboxId, Version, WallTime};
 use twin_core::refusal::Refusal;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{
-    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, VerifiedHello,
-};
+use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, VerifiedHello};
 
 use crate::admission::LoginEvidence;
 use crate::commands::TwinCommandSender;
@@ -44,12 +42,6 @@ impl<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'stati
 
     fn submit(&self, _: &TwinId, command: TwinCommand, _: usize, reply: ReplyHandle) {
         reply.send((self.0)(command));
-    }
-
-    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
-        for SubmittedMessage { twin, command, bytes, reply } in batch {
-            self.submit(&twin, command, bytes, reply);
-        }
     }
 
     fn call_answered(&self, _: &GatewayId, _: CallResult) {}

@@ -178,7 +178,7 @@ fn sampler(given: Option<f64>) -> Result<Sampler, OtlpError> {
     let argument = || variable("TRACES_SAMPLER_ARG", |text| plain(text).filter(is_ratio));
     let by_name = |name: &str| {
         let name = name.to_ascii_lowercase();
-        let root = match name.strip_prefix("parentbased_").unwrap_or(&name) {
+        let root = match name.trim_prefix("parentbased_") {
             "always_on" => Sampler::AlwaysOn,
             "always_off" => Sampler::AlwaysOff,
             "traceidratio" => Sampler::TraceIdRatioBased(argument().unwrap_or(1.0)),

@@ -41,7 +41,7 @@ pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Re
 /// does not.
 fn is_exempt(receiver: &Uri, port: u16, list: &str) -> bool {
     list.split([',', ' ']).any(|entry| {
-        let host = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry);
+        let host = entry.trim_suffix(&format!(":{port}"));
         let host = host.trim_start_matches('*').trim_matches(['[', ']']);
         entry == "*" || Matcher::builder().all("proxy").no(host).build_lossy().intercept(receiver).is_none()
     })

@@ -39,7 +39,7 @@ impl FromStr for HttpProxy {
             .filter(|_| url.len() <= HTTP_PROXY_URL_BYTES_MAX)
             .ok_or(HttpProxyError)?;
         let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let address = address.strip_suffix('/').unwrap_or(address);
+        let address = address.trim_suffix('/');
         if !is_address(address) || !(login.is_empty() || login.contains(':')) {
             return Err(HttpProxyError);
         }

@@ -44,12 +44,7 @@ impl SwappableCertificate {
     pub(crate) fn fingerprint(&self) -> String {
         let current = Arc::clone(&self.0.read());
         let certificate = current.cert.first().map_or_default(AsRef::as_ref);
-        digest(&SHA256, certificate).as_ref().iter().fold(String::new(), |mut text, byte| {
-            use std::fmt::Write as _;
-            // Writing to a string does not fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+        hex::encode(digest(&SHA256, certificate))
     }
 }
 

@@ -4,9 +4,8 @@
 //! A departure keeps a snapshot of the twin, so that site reports covering that period do not change, and late readings
 //! from that period can still be evaluated.
 
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Floor, WallTime};
 use twin_core::op::Op;
 use twin_core::record;
@@ -226,18 +225,8 @@ impl Departure {
     ) -> Result<FormerEffects, twin_core::refusal::Refusal> {
         let mut twin = Twin::absent(id.clone());
         let (tags, desired) = self.sections.clone().unwrap_or_else(|| (Value::empty_object(), Value::empty_object()));
-        let context = StepContext {
-            now: *at,
-            floor: Floor::default(),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
-        twin.step(
-            TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None },
-            context,
-        )
-        .answer?;
+        let context = StepContext::new(*at, Floor::default());
+        twin.step(TwinCommand::put(Some(site.clone()), tags, desired), context).answer?;
 
         let twin = twin.with_report(&self.values[..].into(), context)?.with_report(report, context)?;
         self.values = values_of(&twin, definitions);

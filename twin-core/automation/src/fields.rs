@@ -1,6 +1,5 @@
 //! Conditions in the query language, and the fields of a twin that they may read.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -122,9 +121,9 @@ impl<'a> TwinFields<'a> {
 }
 
 impl FieldSource for TwinFields<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, !> {
         Ok(match (field, *self) {
             (TwinField::Section(kind, SectionPart::Value(path)), _) => self.section(*kind, path),
             (TwinField::DeviceId, Self::Live(twin)) => Some(Scalar::Text(twin.id().as_str())),
@@ -138,7 +137,7 @@ impl FieldSource for TwinFields<'_> {
         })
     }
 
-    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, !> {
         Ok(self.scalar(field)?.and_then(Scalar::to_value))
     }
 }
@@ -157,16 +156,16 @@ impl fmt::Debug for SiteLookup {
 struct WithSiteTags<'a>(TwinFields<'a>, &'a SiteProfile);
 
 impl FieldSource for WithSiteTags<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, !> {
         match field {
             TwinField::SiteTag(tag) => Ok(self.1.tags.get(tag).map(Scalar::from)),
             field => self.0.scalar(field),
         }
     }
 
-    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, !> {
         Ok(self.scalar(field)?.and_then(Scalar::to_value))
     }
 }
@@ -175,9 +174,9 @@ impl FieldSource for WithSiteTags<'_> {
 struct WithReading<'a>(TwinFields<'a>, &'a Path, f64);
 
 impl FieldSource for WithReading<'_> {
-    type Error = Infallible;
+    type Error = !;
 
-    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, !> {
         match field {
             TwinField::Section(SectionKind::Reported, SectionPart::Value(path)) => {
                 Ok((path == self.1).then_some(Scalar::Float(self.2)))
@@ -186,7 +185,7 @@ impl FieldSource for WithReading<'_> {
         }
     }
 
-    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, !> {
         Ok(self.scalar(field)?.and_then(Scalar::to_value))
     }
 }

@@ -33,6 +33,16 @@ pub struct SectionChange {
     pub kind: ChangeKind,
 }
 
+impl SectionChange {
+    /// The change that a merge patch of a twin makes to one section. Null removes the section, which leaves it empty.
+    pub fn merge_patch(patch: Value) -> Self {
+        Self {
+            at: Path::root(),
+            kind: if patch == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(patch) },
+        }
+    }
+}
+
 /// The kind of change that a REST request makes to a section, or to a part of a section.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChangeKind {
@@ -412,6 +422,16 @@ pub enum MethodCallOutcome {
 }
 
 impl TwinCommand {
+    /// Creates or replaces a twin, without a precondition.
+    pub const fn put(site: Option<SiteId>, tags: Value, desired: Value) -> Self {
+        Self::Put { site, tags, desired, precondition: Precondition::None }
+    }
+
+    /// Attaches an existing twin, for a new `Stay` of a gateway that has no copy of `desired`.
+    pub fn attach(sender: MessageSender, saw: AttachmentNo) -> Self {
+        Self::Attach { sender, saw, may_create: false, is_new: true, knows: KnownDesired::default() }
+    }
+
     /// Wraps a change of `tags` or `desired` with its author. Call this last: [`TwinCommand::By`] must wrap
     /// [`TwinCommand::Once`], not the reverse.
     #[must_use]

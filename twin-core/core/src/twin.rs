@@ -69,6 +69,13 @@ pub struct StepContext {
     pub open_changes: OpenChanges,
 }
 
+impl StepContext {
+    /// The context of a step without observers, open changes or an offline gateway.
+    pub const fn new(now: WallTime, floor: Floor) -> Self {
+        Self { now, floor, observed: false, holder_is_offline: false, open_changes: OpenChanges::NONE }
+    }
+}
+
 /// The result of a step: the answer, the changed rows and the events.
 #[derive(Debug, PartialEq)]
 pub struct StepResult {

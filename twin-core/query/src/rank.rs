@@ -169,7 +169,7 @@ impl<T> TopRows<T> {
             is_descending: order.is_descending,
         };
         let keys = values.into_iter().zip(&self.orders).map(key).collect();
-        let added: Result<_, std::convert::Infallible> = self.add_keyed(keys, || Ok((row, bytes)));
+        let added: Result<_, !> = self.add_keyed(keys, || Ok((row, bytes)));
         added.unwrap_or_else(|never| match never {})
     }
 }

@@ -189,7 +189,7 @@ impl QueryLexer<'_> {
         }
 
         let text: String = self.characters[from..self.at].iter().collect();
-        let unsigned = text.strip_prefix('+').unwrap_or(&text);
+        let unsigned = text.trim_prefix('+');
         let hexadecimal = unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X"));
         let number = match hexadecimal {
             Some(digits) if digits.bytes().all(|byte| byte.is_ascii_hexdigit()) => {

@@ -19,7 +19,7 @@ pub(crate) struct SoftwareVersion<'a> {
 impl<'a> SoftwareVersion<'a> {
     /// Parses a version. Returns `None` if the text is not a valid version.
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
-        let text = text.strip_prefix(['v', 'V']).unwrap_or(text);
+        let text = text.trim_prefix(['v', 'V']);
         let text = text.split_once('+').map_or(text, |(version, _build)| version);
         let (numbers, prerelease) = text.split_once('-').map_or((text, None), |(numbers, rest)| (numbers, Some(rest)));
         let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());

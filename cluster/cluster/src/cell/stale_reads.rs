@@ -3,7 +3,6 @@
 
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteGroup;
@@ -30,13 +29,7 @@ impl CellHandle {
         }
         let mut loaded = load(self.store.reader(), twin).await?;
         let now = self.node.clock.wall();
-        let context = StepContext {
-            now,
-            floor: Floor::default(),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(now, Floor::default());
         loaded.step(command, context).answer
     }
 

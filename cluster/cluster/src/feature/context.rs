@@ -34,6 +34,7 @@ use crate::cell::events::SecurityEvent;
 use crate::cell::grains::load_many;
 use crate::cell::{CellHandle, read_histories};
 use crate::limits::{RETRY_SCAN_MS, SCAN_PERMIT_TIMEOUT, SCANS_MAX};
+use crate::refusals::no_entropy;
 use crate::registry::directory::in_another_cell;
 use crate::registry::directory::unreadable;
 
@@ -84,10 +85,7 @@ impl FeatureContext {
 
     /// Fills a buffer from the node's source of random numbers.
     pub fn fill_random(&self, bytes: &mut [u8]) -> Result<(), Refusal> {
-        self.cell.node.options.random.fill(bytes).map_err(|_| Refusal::Unavailable {
-            message: "the system random number generator failed".into(),
-            retry_after_ms: 1000,
-        })
+        self.cell.node.options.random.fill(bytes).map_err(no_entropy)
     }
 
     /// Whether this node believes that it leads the cell. The leadership is not confirmed.

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::marker::PhantomData;
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -41,7 +42,7 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
     loop {
         let state = SupervisorState { driver: driver.clone(), running: HashMap::new(), token: tasks.token() };
         if let Ok((supervisor, mut ended)) = Actor::spawn(None, Supervisor(PhantomData), state).await {
-            let _guard = KillOnDrop(supervisor.get_cell());
+            let _guard = DropGuard::new(supervisor.get_cell(), |actor| actor.kill());
             while supervisor.send_message(SupervisorMessage::StartPending).is_ok() {
                 tokio::select! {
                     () = wake.notified() => {}
@@ -57,15 +58,6 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
             "the supervisor of background jobs, such as rollouts and site moves, crashed; restarting it and resuming the jobs"
         );
         sleep_until(Instant::now() + DRIVER_RESTART_PAUSE).await;
-    }
-}
-
-/// Guard that kills an actor and its children on drop.
-struct KillOnDrop(ActorCell);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        self.0.kill();
     }
 }
 

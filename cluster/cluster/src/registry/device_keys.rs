@@ -11,6 +11,7 @@ use twin_storage::families::{Family, cluster as cluster_family};
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
 use crate::node::member_request;
+use crate::refusals::no_entropy;
 use crate::registry::directory::{ClusterRow, FormerDeviceKey};
 use crate::rows::encode;
 
@@ -69,10 +70,7 @@ impl RegistryHandle {
 
     pub(crate) fn random_key(&self) -> Result<[u8; 32], Refusal> {
         let mut key = [0; 32];
-        self.node.options.random.fill(&mut key).map_err(|_| Refusal::Unavailable {
-            message: "the system random number generator failed".to_owned(),
-            retry_after_ms: 1000,
-        })?;
+        self.node.options.random.fill(&mut key).map_err(no_entropy)?;
         Ok(key)
     }
 }

@@ -8,7 +8,7 @@ use twin_cluster::tokens::{TokenError, TokenRejection, TokenRequest, TokenScope}
 use twin_cluster::{CredentialKind, EnrolmentPolicy, ThingAccess, TwinQuery};
 use twin_cluster_harness::nodes::{PATIENCE, Three, surely};
 use twin_cluster_harness::world::twin;
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TokenName};
 use twin_core::refusal::Refusal;
@@ -23,7 +23,7 @@ fn site(id: &str) -> SiteId {
 
 pub(crate) fn put_in(site: &SiteId) -> TwinCommand {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
+    TwinCommand::put(Some(site.clone()), tags, desired)
 }
 
 /// Creates a site with `twins` twins, through the leader. `may` takes a node's index, and returns whether that node is

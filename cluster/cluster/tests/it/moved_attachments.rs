@@ -26,7 +26,7 @@ struct IdHistory {
 fn attach(site: &SiteId, stay: Stay) -> TwinCommand {
     let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
     let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
-    TwinCommand::Attach { sender, saw: AttachmentNo::new(0), may_create: false, is_new: true, knows: <_>::default() }
+    TwinCommand::attach(sender, AttachmentNo::new(0))
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]

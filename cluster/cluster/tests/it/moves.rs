@@ -225,12 +225,7 @@ impl Random {
 /// has the id.
 async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64, SiteId> {
     let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-    let put = || TwinCommand::Put {
-        site: Some(site.clone()),
-        tags: Value::empty_object(),
-        desired: desired.clone(),
-        precondition: Precondition::None,
-    };
+    let put = || TwinCommand::put(Some(site.clone()), Value::empty_object(), desired.clone());
     match cells.ask(site, id, put).await {
         Ok(answer) => Ok(document(Ok(answer)).desired_version.get()),
         Err(Refusal::OtherSite { site }) => Err(site),

@@ -76,7 +76,7 @@ async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
     let id = twin("unheard");
     for (name, part) in alone.node().replicas() {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());
-        let put = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
+        let put = TwinCommand::put(Some(site.clone()), tags, desired);
         let answer = tokio::time::timeout(Duration::from_millis(500), part.call(&id, put, 10)).await;
         assert!(!matches!(answer, Ok(Ok(_))), "cell {name} writes without a majority");
     }

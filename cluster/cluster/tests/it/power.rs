@@ -160,13 +160,7 @@ impl Witness {
         for round in 0..ROUNDS {
             self.made(node, "steady", when).await?;
             if round == 0 {
-                let attach = TwinCommand::Attach {
-                    sender: sender("g"),
-                    saw: AttachmentNo::default(),
-                    may_create: false,
-                    is_new: true,
-                    knows: <_>::default(),
-                };
+                let attach = TwinCommand::attach(sender("g"), AttachmentNo::default());
                 assert_matches!(call(node, "steady", attach).await?, Ok(CommandAnswer::Attached { .. }), "{when}");
             }
             self.report(node, REPORTS).await?;
@@ -219,13 +213,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
 
     // The node works again: unacknowledged reports are retried, and each takes effect once.
     witness.made(&node, "steady", &when).await.expect("answered");
-    let attach = TwinCommand::Attach {
-        sender: sender("g"),
-        saw: AttachmentNo::default(),
-        may_create: false,
-        is_new: true,
-        knows: <_>::default(),
-    };
+    let attach = TwinCommand::attach(sender("g"), AttachmentNo::default());
     assert!(call(&node, "steady", attach).await.expect("answered").is_ok(), "{when}");
     witness.report(&node, 1).await.unwrap_or_else(|| panic!("{when}: {witness:?}"));
     let read = document(call(&node, "steady", TwinCommand::Read).await.expect("answered"));

@@ -45,8 +45,7 @@ async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
         cell.sites().add_gateway(&site, &GatewayName::new("g").unwrap(), None).await?;
     }
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    cell.call(&twin, TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }, 0)
-        .await?;
+    cell.call(&twin, TwinCommand::put(Some(site.clone()), tags, desired), 0).await?;
     let locked_out = DeviceCredentials { is_disabled: true, ..DeviceCredentials::default() };
     cell.mqtt_devices().set_device_credentials(&twin, locked_out).await?;
 

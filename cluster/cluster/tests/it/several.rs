@@ -10,7 +10,7 @@ use twin_cluster::{ClusterOptions, NodeHandle};
 use twin_cluster_harness::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, value};
 use twin_cluster_harness::world::{features, twin};
 use twin_core::clock::SystemClock;
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::{DirectoryDisk, Storage, StorageOptions};
@@ -254,12 +254,7 @@ async fn nodes_can_join_a_former_standalone_node_whose_log_was_purged() {
     // no peer address.
     let begun = Instant::now();
     while alone.log_begins_at().is_none() {
-        let command = TwinCommand::Put {
-            site: None,
-            tags: Value::empty_object(),
-            desired: Value::empty_object(),
-            precondition: Precondition::None,
-        };
+        let command = TwinCommand::put(None, Value::empty_object(), Value::empty_object());
         alone.call(&twin("t"), command, 10).await.unwrap();
         assert!(begun.elapsed() < PATIENCE, "the log keeps its beginning");
         tokio::time::sleep(Duration::from_millis(100)).await;

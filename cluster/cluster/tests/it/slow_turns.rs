@@ -11,7 +11,7 @@ use twin_cluster::feature::{CellHook, Feature, FeatureContext, Features, HookCon
 use twin_cluster::{ClusterOptions, EnrolmentPolicy};
 use twin_cluster_harness::world::{World, twin};
 use twin_consensus::LeaderHandle;
-use twin_core::command::{HookRequest, HookRequestClass, Precondition, TwinCommand};
+use twin_core::command::{HookRequest, HookRequestClass, TwinCommand};
 use twin_core::grain::{CommitTicket, HookEffects, HookState, ReplyHandle, TurnHook};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
@@ -117,7 +117,7 @@ async fn start(twins: usize) -> (World, Arc<Turns>) {
 async fn write_beside(world: &World, load: JoinHandle<()>) {
     for number in 0.. {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());
-        let put = TwinCommand::Put { site: "other".parse().ok(), tags, desired, precondition: Precondition::None };
+        let put = TwinCommand::put("other".parse().ok(), tags, desired);
         let begun = Instant::now();
         world.call(&format!("other-{}", number / 2), &put).await.unwrap();
         tokio::time::sleep(Duration::from_millis(10)).await;

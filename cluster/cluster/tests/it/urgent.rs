@@ -45,13 +45,7 @@ fn begin(
 }
 
 fn attach(sender: &MessageSender) -> TwinCommand {
-    TwinCommand::Attach {
-        sender: sender.clone(),
-        saw: AttachmentNo::new(0),
-        may_create: false,
-        is_new: true,
-        knows: <_>::default(),
-    }
+    TwinCommand::attach(sender.clone(), AttachmentNo::new(0))
 }
 
 fn alarm(sender: &MessageSender) -> TwinCommand {

@@ -193,15 +193,7 @@ pub fn each(
     (family, prefix): (Family, &[u8]),
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let mut after = None;
-    loop {
-        let page = reader.scan(family, prefix, after.as_deref(), usize::MAX).map_err(broken)?;
-        page.rows.iter().try_for_each(|(key, value)| visit(key, value))?;
-        match page.rows.into_iter().last() {
-            Some((key, _)) if page.more => after = Some(key),
-            _ => return Ok(()),
-        }
-    }
+    reader.rows(family, prefix).try_for_each(|row| row.map_err(broken).and_then(|(key, value)| visit(&key, &value)))
 }
 
 /// The sites that have rows of a type, in order. Does blocking I/O.

@@ -228,9 +228,6 @@ pub const DEPARTURE_AHEAD_MAX: Duration = Duration::from_secs(10);
 pub const SWAPS_MAX: usize = 8;
 /// How long the notification feature's list of undelivered steps stays valid. The list is renewed every few seconds.
 pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);
-/// Maximum time for which a round waits for other cells on behalf of one of its twins. After that, the request
-/// continues in the background, and the twin is retried.
-pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Timeout for creating a twin for a message. Below [`CELL_TIMEOUT`], so that the sender gets the receipts of its other
 /// messages.
 pub const CREATION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_cluster::rows::{decode, unreadable};
@@ -112,17 +111,10 @@ impl Changes {
         prefix: &[u8],
         mut each: impl FnMut(cluster_family::ClusterRowKind, &[u8]) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let mut after: Option<Bytes> = None;
-        loop {
-            let scan = self.scan_change_rows(prefix, after.as_deref(), usize::MAX)?;
-            for (key, value) in &scan.rows {
-                each(about(key)?, value)?;
-            }
-            match scan.rows.last() {
-                Some((key, _)) if scan.more => after = Some(key.clone()),
-                _ => return Ok(()),
-            }
-        }
+        self.cell.reader().rows(Family::Cluster, prefix).try_for_each(|row| {
+            let (key, value) = row.map_err(|error| unreadable("changes", error))?;
+            each(about(&key)?, &value)
+        })
     }
 
     /// Reads a page of the rows with a key prefix. Does blocking I/O.

@@ -67,7 +67,7 @@ impl signature::Verifier<Vec<u8>> for RingVerifier {
                     _ => return Err(signature::Error::new()),
                 };
                 // Some providers pad the modulus with a zero, which ring refuses.
-                ring_signature::RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(n), e: &e[..] }
+                ring_signature::RsaPublicKeyComponents { n: n.trim_prefix(&[0]), e: &e[..] }
                     .verify(parameters, message, signature)
             }
             DecodingKeyKind::SecretOrDer(key) => {

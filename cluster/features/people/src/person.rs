@@ -1,7 +1,6 @@
 //! A person's row: who they are, and their sessions and codes.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
@@ -75,11 +74,7 @@ impl Identity {
 
     /// The key of the person's row.
     pub(crate) fn id(&self) -> String {
-        sha256(&format!("{}\0{}", self.issuer, self.subject))[..16].iter().fold(String::new(), |mut id, byte| {
-            // Writing to a string cannot fail.
-            let _ = write!(id, "{byte:02x}");
-            id
-        })
+        hex::encode(&sha256(&format!("{}\0{}", self.issuer, self.subject))[..16])
     }
 
     /// The name shown in histories and alarms: the e-mail address. If the address is missing or too long, the name is

@@ -86,7 +86,7 @@ pub(crate) fn parse(row: &[u8]) -> Result<Person, Refusal> {
 }
 
 fn id_in(text: &str) -> Option<&str> {
-    let (id, _) = text.strip_prefix(SESSION_PREFIX).unwrap_or(text).split_once('.')?;
+    let (id, _) = text.trim_prefix(SESSION_PREFIX).split_once('.')?;
     Some(id).filter(|id| id.len() == 32)
 }
 

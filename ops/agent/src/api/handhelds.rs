@@ -1,7 +1,6 @@
 //! The TLS listener for handhelds on the store's LAN. It serves a web page, and two API routes that need a token of
 //! scope `edit`.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -118,7 +117,7 @@ async fn serve_one(agent: Arc<Agent>, acceptor: TlsAcceptor, stream: TcpStream) 
             headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
             headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let connection = http1::Builder::new()

@@ -1,6 +1,5 @@
 //! Responses, and errors as RFC 9457 problems.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use serde_json::{Value, json};
 use twin_gateway::{AppendError, GetError, Refusal, ReportError};
 
-pub(super) type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(super) type Response = hyper::Response<UnsyncBoxBody<Bytes, !>>;
 
 pub(super) fn response(status: StatusCode, media_type: &'static str, body: impl Into<Bytes>) -> Response {
     let body = body.into();

@@ -1,6 +1,5 @@
 //! Accepts the connections of local programs.
 
-use std::convert::Infallible;
 use std::fs::Permissions;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -85,7 +84,7 @@ async fn serve_connection(api: Arc<Api>, stream: UnixStream) {
             if response.size_hint().exact().is_none() {
                 is_streaming.notify_one();
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
 

@@ -1,6 +1,5 @@
 //! Server-sent events: desired changes and method calls, and the maps of external drivers.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -44,7 +43,7 @@ pub(super) fn maps(agent: &Agent, name: &str, permit: OwnedSemaphorePermit) -> R
     }))
 }
 
-fn respond(events: impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send + 'static) -> Response {
+fn respond(events: impl Stream<Item = Result<Frame<Bytes>, !>> + Send + 'static) -> Response {
     let mut response = Response::new(StreamBody::new(events).boxed_unsync());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response

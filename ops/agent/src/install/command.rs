@@ -1,6 +1,7 @@
 //! Runs a program without a shell, and with a timeout.
 
 use std::io;
+use std::mem::DropGuard;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -12,18 +13,6 @@ use super::attempts::InstallError;
 use super::files::ScratchFile;
 use super::output::OutputFile;
 use super::settings::Installer;
-
-/// Kills a program and its children on drop, unless the program has exited.
-struct ProcessGroup(Option<Pid>);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // The group may be gone already.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
 
 /// Runs an installer's command on a verified file. The agent's environment is cleared, since it may hold the broker's
 /// password.
@@ -70,9 +59,11 @@ pub(super) async fn run(
     // Closes this process's ends of the pipe.
     drop(command);
 
-    let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+    // Kill the program and its children unless it exits, even if this future is dropped. They may be gone already.
+    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    let mut group = DropGuard::new(group, |group| _ = group.map(|group| kill_process_group(group, Signal::KILL)));
     let ended = tokio::time::timeout(installer.timeout(), child.wait()).await;
-    group.0.take_if(|_| ended.is_ok());
+    group.take_if(|_| ended.is_ok());
 
     let why = match ended {
         Ok(Ok(status)) if status.code() == Some(success) => return Ok(Ok(())),

@@ -131,7 +131,7 @@ struct Session<'a, 'b> {
 }
 
 impl Session<'_, '_> {
-    async fn run(mut self) -> anyhow::Result<std::convert::Infallible> {
+    async fn run(mut self) -> anyhow::Result<!> {
         // Wait for the subscription's acknowledgement, or for the messages that the broker has queued.
         let first = self.connection.receive().await?;
         self.agent.health.set(CHECK, Ok(()));

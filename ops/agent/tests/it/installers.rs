@@ -152,14 +152,7 @@ fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed
     store.stop_node();
     fs::rename(dir.join("data/content"), dir.join("content")).unwrap();
     fs::remove_dir_all(dir.join("data")).unwrap();
-    let options = RestoreOptions {
-        from: dir.join("backup"),
-        data_dir: dir.join("data"),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(dir.join("backup"), dir.join("data"));
     restore(&options, |_, _| {}).unwrap();
     store.start_node();
     until_answered(&store);

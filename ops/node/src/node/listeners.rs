@@ -135,7 +135,7 @@ fn rest_options(
     mqtt_stats: Arc<MqttStats>,
 ) -> RestOptions {
     let nodes = nodes.unwrap_or_else(|| match &options.peer {
-        Some(_) => Arc::new(ClusterRouting(parts.cluster.clone())),
+        Some(_) => Arc::new(ClusterRouting::new(parts.cluster.clone())),
         None => Arc::new(SingleNodeRouting),
     });
 

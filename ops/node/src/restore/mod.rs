@@ -55,6 +55,14 @@ pub struct RestoreOptions {
     pub encrypt_state: bool,
 }
 
+impl RestoreOptions {
+    /// The defaults for restoring the backup `from` into `data_dir`.
+    pub fn new(from: impl Into<PathBuf>, data_dir: impl Into<PathBuf>) -> Self {
+        let (from, data_dir) = (from.into(), data_dir.into());
+        Self { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false }
+    }
+}
+
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreOutcome {

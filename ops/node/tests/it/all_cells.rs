@@ -131,14 +131,7 @@ async fn lists_queries_and_exports_cover_all_cells_at_any_node() {
     until(exported, |lines| lines.matches(r#""by":{"token":"admin"}"#).count() == 16);
     let backup = until(|| clients[2].send("POST", "backup", &[], None), |answer| answer.status == 200).body;
     std::fs::write(&file, backup).unwrap();
-    let options = RestoreOptions {
-        from: file,
-        data_dir: restored.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(file, &restored);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let alone = start_node(NodeOptions::local(restored)).await;
     let client = client_of(&alone);

@@ -4,6 +4,7 @@
 //!
 //! `TWINMESH_AUDIT_BACKUPS` sets the number of backups to take and restore.
 
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -48,15 +49,6 @@ struct Traffic {
     moves: AtomicU64,
     /// The number of move requests that failed and were repeated. Each may leave an unfinished move in a backup.
     interruptions: AtomicU64,
-}
-
-/// A guard that stops the traffic when dropped, even if the test fails.
-struct StopTraffic<'a>(&'a Traffic);
-
-impl Drop for StopTraffic<'_> {
-    fn drop(&mut self) {
-        self.0.is_over.store(true, Relaxed);
-    }
 }
 
 impl Traffic {
@@ -121,14 +113,7 @@ fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
 async fn check_restored(from: PathBuf) -> (u64, u64) {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("restored");
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     let mut warnings = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap().warnings;
     let pins: Vec<String> = warnings.extract_if(.., |warning| warning.contains("were pinned")).collect();
     assert!(pins.len() == 3 && pins[0].contains("pinned to cell berlin (east)"), "{pins:?}");
@@ -186,7 +171,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     let backups: Vec<PathBuf> = (0..count).map(|number| folder.path().join(format!("{number}.twinbackup"))).collect();
     std::thread::scope(|scope| {
         let traffic = &traffic;
-        let _stop = StopTraffic(traffic);
+        let _stop = DropGuard::new((), |()| traffic.is_over.store(true, Relaxed));
         for (cart, client) in (0..CARTS).zip(clients.iter().cycle()) {
             scope.spawn(move || traffic.tour(cart, |site| traffic.move_cart(client, cart, site)));
         }

@@ -38,14 +38,7 @@ async fn check_restored(backup: Vec<u8>) -> Result<(), String> {
     let folder = tempfile::tempdir().unwrap();
     let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
     std::fs::write(&from, backup).unwrap();
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     match tokio::task::spawn_blocking(move || restore(&options, |_, _| {})).await.unwrap() {
         Ok(_) => {}
         Err(error @ RestoreError::Backup { .. }) => return Err(error.to_string()),

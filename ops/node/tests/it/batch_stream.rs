@@ -5,7 +5,7 @@ use std::io::{BufRead as _, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::value::Value as TwinValue;
 use twin_node::Node;
@@ -20,7 +20,7 @@ pub async fn register(node: &Node, prefix: &str, twins: usize) {
     let put = |n| async move {
         let twin = TwinId::new(&format!("{prefix}-{n}")).unwrap();
         let (tags, desired) = (TwinValue::empty_object(), TwinValue::empty_object());
-        let put = TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None };
+        let put = TwinCommand::put(None, tags, desired);
         node.cluster().call(&twin, put, 256).await.unwrap();
     };
     for from in (0..twins).step_by(1000) {

@@ -64,14 +64,7 @@ async fn change_from_a_list_covers_all_cells_and_can_be_reverted_after_a_restore
     let backup = until(|| clients[2].send("POST", "backup", &[], None), |answer| answer.status == 200).body;
     std::fs::write(&from, backup).unwrap();
     shut_down(nodes).await;
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let alone = start_node(NodeOptions::local(data_dir)).await;
     let client = client_of(&alone);

@@ -60,14 +60,7 @@ async fn incomplete_twin_is_skipped_by_scans_shown_as_a_problem_and_dropped_by_a
     std::fs::write(&from, client.send("POST", "backup", &[], None).expect(200).body).unwrap();
     world.node.shutdown().await;
     let data_dir = folder.path().join("restored");
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     let mut warnings = restore(&options, |_, _| {}).unwrap().warnings;
     warnings.sort();
     let expected = damages

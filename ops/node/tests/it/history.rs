@@ -93,7 +93,7 @@ async fn history_is_exported_on_request_restored_and_deleted_with_its_twin() {
     let folder = tempfile::tempdir().unwrap();
     let (from, data_dir) = (folder.path().join("a.twinbackup"), folder.path().join("data"));
     std::fs::write(&from, backup(&client)).unwrap();
-    let options = RestoreOptions { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false };
+    let options = RestoreOptions::new(from, data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let node = start_in(folder.path()).await;
     let restored = client_of(&node);

@@ -135,7 +135,7 @@ async fn restored(backup: &[u8], folder: &Path) -> Vec<(String, usize)> {
     let from = folder.join("a.twinbackup");
     std::fs::write(&from, backup).unwrap();
     let data_dir = folder.join("data");
-    let options = RestoreOptions { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false };
+    let options = RestoreOptions::new(from, data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let node = start_in(folder).await;
     let client = client_of(&node);

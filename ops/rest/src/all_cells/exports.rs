@@ -5,7 +5,6 @@
 //! line that a client has received is a valid cursor for all cells.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 
 use actix_web::http::{Method, header};
 use actix_web::web::{Bytes, Data};
@@ -142,7 +141,7 @@ impl MergedExport {
         Ok(staleness)
     }
 
-    fn chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    fn chunks(self) -> impl Stream<Item = Result<Bytes, !>> {
         stream::unfold(self, |mut exporting| async {
             if exporting.is_over {
                 return None;

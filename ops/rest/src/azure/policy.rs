@@ -7,10 +7,10 @@ use twin_core::ids::{SiteId, TokenName};
 use twin_mqtt::SasToken;
 
 use crate::RestState;
-use crate::audit::{Record, SecurityEventKind};
+use crate::audit::SecurityEventKind;
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::request::problem::HttpProblem;
-use crate::routing::auth::source;
+use crate::routing::auth::record_event;
 use crate::routing::caller::Caller;
 
 /// The details of the caller's policy that handlers need. Stored in the request's extensions.
@@ -41,20 +41,6 @@ fn token(request: &ServiceRequest) -> Result<SasToken<'_>, HttpProblem> {
     })
 }
 
-fn record_security_event(
-    rest: &RestState,
-    request: &ServiceRequest,
-    event: SecurityEventKind,
-    details: impl FnOnce(&mut Record),
-) {
-    let from = source(request);
-    rest.watch.seen(event, from.clone(), |record| {
-        record.from = Some(from);
-        record.target = Some(format!("{} {}", request.method(), request.path()));
-        details(record);
-    });
-}
-
 /// Checks that the token was issued for one of this node's host names, so that a token for another service cannot be
 /// used here.
 pub(super) fn check_token_host(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
@@ -64,7 +50,7 @@ pub(super) fn check_token_host(rest: &RestState, request: &ServiceRequest) -> Re
         return Ok(());
     }
     let why = format!("the token is for host {host:?}, which is not a name of this node; add the name with --tls-name");
-    record_security_event(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
+    record_event(rest, request.request(), SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
     Err(unauthorized(why))
 }
 
@@ -87,13 +73,13 @@ pub(super) async fn admit(
 
     let unknown = || {
         let why = format!("policy {named:?} does not exist, or the token is signed with a different key");
-        record_security_event(rest, request, SecurityEventKind::TokenRefused, |record| {
+        record_event(rest, request.request(), SecurityEventKind::TokenRefused, |record| {
             record.detail = Some(why.clone());
         });
         unauthorized(why)
     };
     let ended = |name: &str, what: &str| {
-        record_security_event(rest, request, SecurityEventKind::TokenExpired, |record| {
+        record_event(rest, request.request(), SecurityEventKind::TokenExpired, |record| {
             record.who = Some(name.to_owned());
         });
         HttpProblem::new(

@@ -2,8 +2,10 @@
 
 use actix_web::http::StatusCode;
 use actix_web::http::header;
+use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use tokio::sync::mpsc;
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayId, TwinId};
 use twin_core::numbers::WallTime;
@@ -142,6 +144,21 @@ impl<'a> TwinBody<'a> {
     }
 }
 
+/// A 201 response with JSON that holds a secret, which no cache may store.
+pub(crate) fn created_secret(body: Vec<u8>) -> HttpResponse {
+    HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).content_type(JSON).body(body)
+}
+
+/// A response that streams chunks as they arrive.
+pub(crate) fn streamed(media_type: &'static str, mut chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
+    HttpResponse::Ok()
+        .content_type(media_type)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        // Stop proxies such as nginx from buffering the chunks.
+        .insert_header(("X-Accel-Buffering", "no"))
+        .streaming(futures_util::stream::poll_fn(move |cx| chunks.poll_recv(cx).map(|chunk| chunk.map(Ok::<_, !>))))
+}
+
 pub(crate) fn render<T: Serialize>(body: &T) -> Result<Vec<u8>, HttpProblem> {
     serde_json::to_vec(body)
         .map_err(|error| HttpProblem::internal(format!("failed to serialize the response: {error}")))
@@ -267,10 +284,9 @@ pub(crate) fn answer_written(status: StatusCode, steering: &str, bytes: Vec<u8>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
+    use twin_core::command::{MessageSender, StateBody, TwinCommand};
     use twin_core::ids::{GatewayName, SiteId};
     use twin_core::json::parse;
-    use twin_core::later_writes::OpenChanges;
     use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay};
     use twin_core::op::Op;
     use twin_core::path::Path;
@@ -295,35 +311,22 @@ mod tests {
     fn a_view_is_rendered_byte_for_byte_as_its_document() {
         let mut twin = Twin::absent(TwinId::new("a%#*?!(),:;=@$'+").unwrap());
         let step = |twin: &mut Twin, command, now| {
-            let context = StepContext {
-                now: WallTime::new(now),
-                floor: Floor::new(3),
-                observed: false,
-                holder_is_offline: false,
-                open_changes: OpenChanges::NONE,
-            };
+            let context = StepContext::new(WallTime::new(now), Floor::new(3));
             twin.step(command, context).answer.unwrap();
         };
         let json = |text: &str| parse(text.as_bytes(), "test").unwrap();
         let site = SiteId::new("store-1").unwrap();
-        let put = TwinCommand::Put {
-            site: Some(site.clone()),
-            tags: json(r#"{"shelf": {"row": [4, "\u00e9\"\n"]}}"#),
-            desired: json(r#"{"price": 2, "unit": {"name": "kg", "empty": {}}}"#),
-            precondition: Precondition::None,
-        };
+        let put = TwinCommand::put(
+            Some(site.clone()),
+            json(r#"{"shelf": {"row": [4, "\u00e9\"\n"]}}"#),
+            json(r#"{"price": 2, "unit": {"name": "kg", "empty": {}}}"#),
+        );
         step(&mut twin, put, 1_700_000_000_000);
         check(&twin, true);
         let gateway = GatewayId { site, name: GatewayName::new("gw").unwrap() };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
         let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
-        let attach = TwinCommand::Attach {
-            sender: sender.clone(),
-            saw: AttachmentNo::new(0),
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        };
+        let attach = TwinCommand::attach(sender.clone(), AttachmentNo::new(0));
         step(&mut twin, attach, 1_700_000_001_000);
         check(&twin, true);
         check(&twin, false);

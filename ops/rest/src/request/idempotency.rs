@@ -265,11 +265,8 @@ mod tests {
             first,
             fingerprint(&TwinCommand::SteerBriefly { tags: tags.clone(), desired: desired.clone(), precondition })
         );
-        let put = |site: Option<&str>, tags: &str| TwinCommand::Put {
-            site: site.map(|site| SiteId::new(site).unwrap()),
-            tags: json(tags),
-            desired: Value::empty_object(),
-            precondition: Precondition::None,
+        let put = |site: Option<&str>, tags: &str| {
+            TwinCommand::put(site.map(|site| SiteId::new(site).unwrap()), json(tags), Value::empty_object())
         };
         let briefly = |tags: Option<&str>, desired: Option<&str>| TwinCommand::PutBriefly {
             site: None,
@@ -303,12 +300,7 @@ mod tests {
     /// Fingerprints are persisted, so they must not change between releases.
     #[test]
     fn fingerprint_of_a_put_matches_its_pinned_value() {
-        let put = TwinCommand::Put {
-            site: None,
-            tags: Value::empty_object(),
-            desired: Value::empty_object(),
-            precondition: Precondition::None,
-        };
+        let put = TwinCommand::put(None, Value::empty_object(), Value::empty_object());
         assert_eq!(fingerprint(&put), RequestFingerprint(0x3180_ba96_eb24_9b16, 0x1d7c_b739_2f6e_c199));
     }
 }

@@ -12,14 +12,14 @@ use twin_people::SessionError;
 use super::caller::{Caller, Rejection};
 use super::forward::ActiveNode;
 use crate::RestState;
-use crate::audit::SecurityEventKind;
+use crate::audit::{Record, SecurityEventKind};
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::{COPY_CHECK_INTERVAL, REPLICA_CATCH_UP_TIMEOUT};
 use crate::request::problem::HttpProblem;
 use crate::request::stale;
 
 /// Returns a request's source IP address, without the port. Security events are grouped by this address.
-pub(crate) fn source(request: &ServiceRequest) -> String {
+pub(crate) fn source(request: &HttpRequest) -> String {
     request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
 }
 
@@ -114,31 +114,22 @@ pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
 
 /// Converts a token's rejection into an HTTP error, and records the security event.
 fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> HttpProblem {
+    let record =
+        |who| record_event(rest, request.request(), SecurityEventKind::TokenRefused, |record| record.who = who);
     match not {
         TokenRejection::Unknown => {
-            let from = source(request);
-            rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
-                record.from = Some(from);
-                record.target = Some(format!("{} {}", request.method(), request.path()));
-            });
+            record(None);
             refused("the token is unknown to this cluster, or has been revoked")
         }
         TokenRejection::Expired { name } => {
-            let from = source(request);
-            rest.watch.seen(SecurityEventKind::TokenExpired, from.clone(), |record| {
-                record.who = Some(name.to_string());
-                record.from = Some(from);
+            record_event(rest, request.request(), SecurityEventKind::TokenExpired, |record| {
+                (record.who, record.target) = (Some(name.to_string()), None);
             });
             let detail = format!("token {name} has expired; ask an operator for a new token");
             HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
         }
         TokenRejection::ForBoxes { name } => {
-            let from = source(request);
-            rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
-                record.who = Some(name.to_string());
-                record.from = Some(from);
-                record.target = Some(format!("{} {}", request.method(), request.path()));
-            });
+            record(Some(name.to_string()));
             refused(&format!(
                 "token {name} has the scope edit, which nodes do not accept: it is for handheld terminals that \
                  connect to a gateway in the store"
@@ -150,14 +141,25 @@ fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> Ht
 
 fn refuse_session(rest: &RestState, request: &ServiceRequest, error: SessionError) -> HttpProblem {
     if !matches!(error, SessionError::Refused(_)) {
-        let from = source(request);
-        rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
-            record.from = Some(from);
-            record.target = Some(format!("{} {}", request.method(), request.path()));
-            record.detail = Some(error.to_string());
-        });
+        let details = |record: &mut Record| record.detail = Some(error.to_string());
+        record_event(rest, request.request(), SecurityEventKind::TokenRefused, details);
     }
     error.into()
+}
+
+/// Records a security event with the request's source and target.
+pub(crate) fn record_event(
+    rest: &RestState,
+    request: &HttpRequest,
+    event: SecurityEventKind,
+    details: impl FnOnce(&mut Record),
+) {
+    let from = source(request);
+    rest.watch.seen(event, from.clone(), |record| {
+        record.from = Some(from);
+        record.target = Some(format!("{} {}", request.method(), request.path()));
+        details(record);
+    });
 }
 
 impl From<SessionError> for HttpProblem {

@@ -64,7 +64,7 @@ pub(crate) async fn guard(
     let scope = route.scope.of_token().unwrap_or(TokenScope::Operate);
     let is_between = scope == TokenScope::Report && matches!(caller.scope(), TokenScope::Read | TokenScope::Steer);
     if caller.scope() < scope || is_between {
-        let from = source(&request);
+        let from = source(request.request());
         let asked = format!("{} {}", request.method(), request.path());
         rest.watch.seen(SecurityEventKind::ScopeRefused, caller.name().to_owned(), |record| {
             record.who = Some(rest.cluster.name_of(&caller));

@@ -21,7 +21,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 
 use super::auth::admit;
-use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, RemoteCellRouting};
+use super::forward::{CELL_HEADER, ClusterRouting, RoutedCell};
 use super::site_tokens::cell_of_token;
 use crate::ClusterAccess;
 use crate::RestState;
@@ -76,15 +76,18 @@ pub(crate) async fn of_cell(
 pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mut ServiceRequest) -> Data<RestState> {
     let mut of_cell = RestState { cell, is_for_all_cells: cell.is_none(), ..(***rest).clone() };
     if cell.is_none() {
-        of_cell.nodes = std::sync::Arc::new(AllCellsRouting(rest.cluster.cell.clone()));
+        of_cell.nodes = std::sync::Arc::new(ClusterRouting(rest.cluster.cell.clone(), RoutedCell::All));
     }
     if let Some(cell) = cell.filter(|cell| *cell != FIRST_CELL) {
         match rest.cluster.cell.node().further_cell(cell) {
             Some(part) => {
-                of_cell.nodes = std::sync::Arc::new(ClusterRouting(part.clone()));
+                of_cell.nodes = std::sync::Arc::new(ClusterRouting::new(part.clone()));
                 of_cell.cluster = ClusterAccess::new(part);
             }
-            None => of_cell.nodes = std::sync::Arc::new(RemoteCellRouting(rest.cluster.cell.clone(), cell)),
+            None => {
+                of_cell.nodes =
+                    std::sync::Arc::new(ClusterRouting(rest.cluster.cell.clone(), RoutedCell::Remote(cell)));
+            }
         }
     }
     let of_cell = Data::new(of_cell);

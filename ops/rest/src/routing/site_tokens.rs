@@ -77,7 +77,7 @@ pub(crate) fn confine(
     if !is_inside {
         rest.watch.seen(SecurityEventKind::ScopeRefused, caller.name().to_owned(), |record| {
             record.who = Some(rest.cluster.name_of(caller));
-            record.from = Some(source(request));
+            record.from = Some(source(request.request()));
             record.target = Some(format!("{} {}", request.method(), request.path()));
         });
         if route.site_tokens == SiteTokens::Refused {

@@ -168,5 +168,5 @@ pub(crate) enum DecimalMark {
 }
 
 fn percent(text: &str) -> Result<f64, &'static str> {
-    text.strip_suffix('%').unwrap_or(text).parse().map_err(|_| "expected a percentage, such as 98 or 2.5%")
+    text.trim_suffix('%').parse().map_err(|_| "expected a percentage, such as 98 or 2.5%")
 }

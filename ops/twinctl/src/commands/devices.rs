@@ -52,7 +52,7 @@ fn change(client: &Client, path: &ApiPath, add: &[String], remove: &[String]) ->
     // Send an empty change first to detect a refusal: if the node refuses a long body before reading it, the client
     // sees only a broken connection.
     send_lines("{}\n".to_owned())?;
-    send_lines(parts.map(|part| format!("{}\n", json!(part))).collect())?.read()
+    send_lines(parts.map(|part| json!(part).to_string() + "\n").collect())?.read()
 }
 
 /// Reads a file's ids, sorted and deduplicated.

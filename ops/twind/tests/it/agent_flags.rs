@@ -54,7 +54,7 @@ fn a_box_enrols_only_with_the_newest_invitation_and_its_downloads_are_limited() 
         run(&["content", "put", &path(name)]).trim().to_owned()
     };
     let desired = json!({"desired": {"small": upload("small", 1), "large": upload("large", 2 << 20)}});
-    assert_eq!(node.request("PATCH", "twins/box@s", Some(desired)).0, 200);
+    node.expect(200, "PATCH", "twins/box@s", Some(desired));
     let has = |site: &Value, name: &str, state: &str| {
         site["items"].as_array().unwrap().iter().any(|item| item["name"] == name && item["state"] == state)
     };

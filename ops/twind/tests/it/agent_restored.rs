@@ -23,7 +23,7 @@ fn a_polled_value_is_sent_again_after_a_restore() {
         ("sites/store", json!({"enrolment": "open"})),
         ("rules/warm", json!({"when": "properties.reported.temperature > 8", "alarm": {}})),
     ] {
-        assert_eq!(node.request("PUT", route, Some(body)).0, 201);
+        node.expect(201, "PUT", route, Some(body));
     }
     std::fs::write(path("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
     let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
@@ -64,7 +64,7 @@ fn hold_and_release(is_in_backup: bool, released: &str) {
     let path = |name: &str| folder.path().join(name);
     let start = |name| Twind::start_program(program(), &path(name), &quic, &[], Stdio::null());
     let desire = |node: &Twind, desired: Value| {
-        assert_eq!(node.request("PATCH", "twins/fridge", Some(json!({ "desired": desired }))).0, 200);
+        node.expect(200, "PATCH", "twins/fridge", Some(json!({ "desired": desired })));
     };
     let node = start("data");
     node.request("PUT", "sites/store", Some(json!({"enrolment": "open"})));
@@ -99,7 +99,7 @@ fn hold_and_release(is_in_backup: bool, released: &str) {
         json!([{"deviceId": "box@store"}, {"deviceId": "fridge"}]),
         "the box came after the backup"
     );
-    assert_eq!(node.request("POST", "twins/fridge/release", None).0, 204);
+    node.expect(204, "POST", "twins/fridge/release", None);
     agent.until_desired(released);
     assert_eq!(held()["items"], json!([{"deviceId": "box@store"}]));
     let bare = node.request("POST", "query", Some(json!({"query": "SELECT deviceId FROM devices WHERE held"}))).1;
@@ -119,7 +119,7 @@ fn queued_reading_is_not_applied_to_twin_recreated_by_open_enrolment() {
 /// Starts a node with an alarm rule, a series and a twin for each of these fridges, and writes their box's credentials.
 fn start_with_fridges(folder: &Path, quic: &str, enrolment: &str, ids: &[String]) -> Twind {
     let node = Twind::start_program(program(), &folder.join("data"), quic, &[], Stdio::null());
-    let put = |route: &str, body| assert_eq!(node.request("PUT", route, Some(body)).0, 201);
+    let put = |route: &str, body| node.expect(201, "PUT", route, Some(body));
     let fridges = "tags.kind = 'fridge'";
     put("sites/store", json!({ "enrolment": enrolment }));
     put("rules/warm", json!({"where": fridges, "when": "properties.reported.temperature > 8", "alarm": {}}));
@@ -138,7 +138,7 @@ fn replace_during_an_outage(enrolment: &str) {
     let measured_at = rfc3339(SystemClock::new().wall().minus_ms(60_000));
     Agent::start(&built("twin-agent"), folder.path(), &free_local().to_string())
         .ask(&format!("PATCH /v1/twins/fridge/reported?at={measured_at}"), r#"{"temperature": 14}"#);
-    assert_eq!(node.request("POST", "twins/fridge/replace", Some(json!({"by": "new"}))).0, 200);
+    node.expect(200, "POST", "twins/fridge/replace", Some(json!({"by": "new"})));
 
     let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
     let read = || node.request("GET", "sites/store/reports/t", None).1["devices"][0].take();
@@ -162,7 +162,7 @@ fn site_report_never_shows_late_reading_without_its_alarm() {
     let offline = Agent::start(&built("twin-agent"), folder.path(), &free_local().to_string());
     for id in &ids {
         offline.ask(&format!("PATCH /v1/twins/{id}/reported?at={measured_at}"), r#"{"temperature": 14}"#);
-        assert_eq!(node.request("DELETE", &format!("twins/{id}"), None).0, 204);
+        node.expect(204, "DELETE", &format!("twins/{id}"), None);
     }
     drop(offline);
 

@@ -25,7 +25,7 @@ impl WarmFridge {
     pub fn start() -> Self {
         let (dir, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
         let node = Twind::start_with(&dir.path().join("data"), &["--sink-hosts", &receiver.addr.to_string()]);
-        assert_eq!(node.request("PUT", "sites/kassel", Some(json!({"enrolment": "open"}))).0, 201);
+        node.expect(201, "PUT", "sites/kassel", Some(json!({"enrolment": "open"})));
         let client = node.client();
         client
             .put_definition(DefinitionKind::Series, "temperature", &json!({"path": "properties.reported.temperature"}))

@@ -27,9 +27,8 @@ async fn doctor_explains_gateway_that_connected_to_a_test_restore() {
     let dir = tempfile::tempdir().unwrap();
     let (file, state, trial) = (dir.path().join("file"), dir.path().join("state"), dir.path().join("trial"));
     let node = Twind::start(&dir.path().join("node"));
-    assert_eq!(node.request("PUT", "sites/store", Some(json!({"enrolment": "open"}))).0, 201);
-    let (status, credentials) = node.request("POST", "sites/store/gateways", Some(json!({"name": "bs-1"})));
-    assert_eq!(status, 201, "{credentials}");
+    node.expect(201, "PUT", "sites/store", Some(json!({"enrolment": "open"})));
+    let credentials = node.expect(201, "POST", "sites/store/gateways", Some(json!({"name": "bs-1"})));
     let credentials = credentials.to_string();
     reports(&node, &credentials, &state).await;
     back_up(&node, &file);

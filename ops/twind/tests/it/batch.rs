@@ -42,7 +42,7 @@ fn acknowledged_batch_items_survive_kill() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
     for n in 0..TWINS {
-        assert_eq!(node.request("PUT", &format!("twins/t-{n}"), Some(json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("twins/t-{n}"), Some(json!({})));
     }
     // The highest acknowledged `n` of each twin.
     let mut acknowledged = vec![None; TWINS as usize];
@@ -55,8 +55,7 @@ fn acknowledged_batch_items_survive_kill() {
         }
         node = Twind::start(dir.path());
         for (twin, n) in acknowledged.iter().enumerate() {
-            let (status, desired) = node.request("GET", &format!("twins/t-{twin}/desired"), None);
-            assert_eq!(status, 200);
+            let desired = node.expect(200, "GET", &format!("twins/t-{twin}/desired"), None);
             assert!(desired["n"].as_u64() >= *n, "t-{twin}: {desired}, but {n:?} was acknowledged");
         }
     }

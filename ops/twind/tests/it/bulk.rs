@@ -56,7 +56,7 @@ fn import_resumes_after_kill_from_first_unacknowledged_item() {
     const ITEMS: usize = 12_000;
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
-    assert_eq!(node.request("PUT", "sites/store-1", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "sites/store-1", Some(json!({})));
     let items: Vec<String> = (0..ITEMS).map(|n| item("store-1", n)).collect();
     let mut done = 0;
     for kill_after in [500, 1_000, 1_500] {
@@ -100,15 +100,15 @@ fn delete_site_with_kills() -> bool {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     for site in ["store-1", "store-2"] {
-        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("sites/{site}"), Some(json!({})));
     }
-    assert_eq!(node.request("PUT", "twins/other", Some(json!({"site": "store-2"}))).0, 201);
-    assert_eq!(node.request("POST", "sites/store-1/gateways", Some(json!({"name": "g"}))).0, 201);
+    node.expect(201, "PUT", "twins/other", Some(json!({"site": "store-2"})));
+    node.expect(201, "POST", "sites/store-1/gateways", Some(json!({"name": "g"})));
     let items: Vec<String> = (0..TWINS).map(|n| item("store-1", n)).collect();
     let (node, results) = import(node, &items, None);
     let mut node = node.unwrap();
     assert_eq!(results.len(), TWINS);
-    assert_eq!(node.request("PATCH", "twins/l-03999", Some(json!({"desired": {"n": -1}}))).0, 200);
+    node.expect(200, "PATCH", "twins/l-03999", Some(json!({"desired": {"n": -1}})));
     let left = |node: &Twind| exported(node, "").iter().filter(|twin| twin["site"] == "store-1").count();
 
     let mut before = TWINS;
@@ -143,8 +143,7 @@ fn delete_site_with_kills() -> bool {
     let (status, made) = node.request("PUT", "sites/store-1", Some(json!({})));
     assert_eq!((status, &made["gateways"]), (201, &json!([])));
     for (n, version) in [(0, 1), (3_999, 2)] {
-        let (status, twin) = node.request("PUT", &format!("twins/l-{n:05}"), Some(json!({"site": "store-1"})));
-        assert_eq!(status, 201);
+        let twin = node.expect(201, "PUT", &format!("twins/l-{n:05}"), Some(json!({"site": "store-1"})));
         assert!(twin["incarnation"].as_u64() > Some(1), "{twin}");
         assert!(twin["properties"]["desired"]["$version"].as_u64() > Some(version), "{twin}");
     }
@@ -187,7 +186,7 @@ fn interrupted_export_resumed_by_cursor_returns_each_twin_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     for site in ["store-1", "store-2"] {
-        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("sites/{site}"), Some(json!({})));
     }
     // The export must be far larger than the socket buffers, so that a kill interrupts it.
     let filler = "x".repeat(3_000);

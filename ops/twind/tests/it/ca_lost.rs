@@ -97,7 +97,7 @@ fn restored_backup_without_keys_needs_original_ca_or_new_ca_flag() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let node = Twind::start(&first);
-    assert_eq!(node.request("PUT", "twins/t", Some(serde_json::json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(serde_json::json!({})));
     let answer = node.client().send(&Request::new(Method::POST, ApiPath::new("backup?keys=false"))).unwrap();
     let file = folder.path().join("a.twinbackup");
     std::fs::write(&file, answer.body).unwrap();
@@ -118,12 +118,12 @@ fn restored_backup_without_keys_needs_original_ca_or_new_ca_flag() {
     assert!(message.contains("not this directory's CA"), "{message}");
     write(&second, &read(&first));
     let node = Twind::start(&second);
-    assert_eq!(node.request("GET", "twins/t", None).0, 200);
+    node.expect(200, "GET", "twins/t", None);
     node.kill();
     assert_eq!(read(&second), read(&first));
     remove_ca(&second);
     let node = Twind::start_with(&second, &["--new-ca"]);
-    assert_eq!(node.request("GET", "twins/t", None).0, 200);
+    node.expect(200, "GET", "twins/t", None);
     node.kill();
 }
 

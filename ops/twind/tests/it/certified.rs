@@ -48,7 +48,7 @@ fn gateway_with_certificate_reconnects_after_kills_until_revoked() {
     let (status, site) = node.request("GET", "sites/store-1", None);
     assert_eq!((status, site["gateways"][0]["certificateSha256"].as_str().map(str::len)), (200, Some(64)), "{site}");
     // A revoked gateway is disconnected at once, and is still refused after the node and the gateway have restarted.
-    assert_eq!(node.request("DELETE", "sites/store-1/gateways/gw-1", None).0, 204);
+    node.expect(204, "DELETE", "sites/store-1/gateways/gw-1", None);
     until_refused(&node, "revoked");
     node.kill();
     let node = Twind::start_at(dir.path(), simulator.quic(), &[]);

@@ -88,6 +88,6 @@ fn bodies_announcing_4_gb_are_refused_without_allocating() {
         }
     }
     assert!(most < before + GROWTH_BYTES_MAX, "{before} {most}");
-    assert_eq!(node.request("GET", "twins/claim-0", None).0, 404);
+    node.expect(404, "GET", "twins/claim-0", None);
     node.kill();
 }

@@ -21,7 +21,7 @@ fn compact_requires_stopped_node_and_keeps_acknowledged_writes() {
     let refused = compact(dir.path());
     let message = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && message.contains("stop the node before compacting"), "{message}");
-    assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": 2}}))).0, 201);
+    node.expect(201, "PUT", "twins/label", Some(json!({"desired": {"price": 2}})));
     node.kill();
 
     let output = compact(dir.path());

@@ -81,7 +81,7 @@ fn node_notifies_ready_then_watchdog_pings_then_stopping() {
     let node = Twind::start_with_env(dir.path(), &variables);
     let first = supervisor.receive(TIMEOUT).unwrap();
     assert!(first.starts_with("READY=1\nSTATUS=REST at http://127.0.0.1:"), "{first}");
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     for _ in 0..3 {
         assert_eq!(supervisor.receive(TIMEOUT).as_deref(), Some("WATCHDOG=1"));
     }
@@ -114,7 +114,7 @@ fn node_runs_with_missing_notify_socket() {
     let nowhere = dir.path().join("nowhere");
     let variables = [("NOTIFY_SOCKET", nowhere.as_os_str()), ("WATCHDOG_USEC", OsStr::new("30000"))];
     let node = Twind::start_with_env(&dir.path().join("data"), &variables);
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     node.signal("-TERM");
     assert!(node.wait().0.success());
 }
@@ -126,7 +126,7 @@ fn check_stall_and_restart(part: Part) {
     let start =
         || stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_with_env(dir.path(), variables));
     let node = start();
-    assert_eq!(node.request("PUT", "twins/kept", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/kept", Some(json!({})));
     for _ in 0..3 {
         supervisor.wait_for_line("WATCHDOG=1");
     }
@@ -148,7 +148,7 @@ fn check_stall_and_restart(part: Part) {
     let node = start();
     supervisor.wait_for_line("READY=1");
     supervisor.wait_for_line("WATCHDOG=1");
-    assert_eq!(node.request("GET", "twins/kept", None).0, 200);
+    node.expect(200, "GET", "twins/kept", None);
     node.kill();
 }
 

@@ -32,8 +32,7 @@ struct GatewayFiles {
 
 impl GatewayFiles {
     fn new(node: &Twind, name: &str) -> Self {
-        let (status, credentials) = node.request("POST", "sites/store/gateways", Some(json!({ "name": name })));
-        assert_eq!(status, 201, "{credentials}");
+        let credentials = node.expect(201, "POST", "sites/store/gateways", Some(json!({ "name": name })));
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("gw.json"), credentials.to_string()).unwrap();
         Self { folder, quic: node.ready["quic"].as_str().unwrap().to_owned() }

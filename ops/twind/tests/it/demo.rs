@@ -110,7 +110,7 @@ fn demo_fails_over_after_kill_on_first_and_second_run() {
     let lasting = |seconds: &str| demo(&["--seconds", seconds, "--data-dir", dir.path().to_str().unwrap()]);
     for _ in 0..2 {
         // Retries with a longer run if the machine was too busy to elect a leader before the end.
-        let mut runs = ["12", "60"].into_iter().map(lasting);
+        let mut runs = ["12", "60"].into_iter().map(lasting).inspect(|stdout| println!("{stdout}"));
         let went_on = |stdout: &String| stdout.contains(" kills=1 ") && !stdout.contains(" back_after_ms=none ");
         let stdout = runs.find(went_on).expect("the store resumes within 40 s");
         assert!((figure(&stdout, "kills"), figure(&stdout, "refused")) == (1.0, 0.0), "{stdout}");

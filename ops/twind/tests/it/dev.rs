@@ -15,7 +15,7 @@ fn stdout_has_only_the_ready_line() {
     assert_ne!(quic.port(), 0);
     assert!(dir.path().join("ca.pem").exists());
     // After the ready line, a write succeeds without a retry.
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     node.signal("-TERM");
     let (status, rest) = node.wait();
     assert!(status.success(), "{status}");
@@ -64,8 +64,7 @@ fn acknowledged_writes_survive_kill_9() {
     for round in 0..5 {
         let node = Twind::start(dir.path());
         if round > 0 {
-            let (status, twin) = node.request("GET", "twins/t", None);
-            assert_eq!(status, 200);
+            let twin = node.expect(200, "GET", "twins/t", None);
             assert_eq!(twin["properties"]["desired"]["n"], acknowledged, "round {round}");
         }
         for _ in 0..20 {
@@ -89,7 +88,7 @@ fn acknowledged_writes_survive_kill_9() {
 fn idle_node_uses_little_memory() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     // File-backed pages are excluded: how much of the executable is mapped depends on the page cache, not on the node.
     let own = node.memory_bytes("RssAnon");
     assert!(own < 24 * 1024 * 1024, "{own} bytes of heap and stacks");

@@ -56,9 +56,8 @@ fn limits_of_children(node: &Twind) -> Vec<String> {
 
 #[test]
 fn workbook_that_exhausts_reader_memory_is_refused_and_next_one_is_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
-    assert_eq!(node.request("PUT", "twins/a", Some(json!({"desired": {"price": 1}}))).0, 201);
+    let node = Twind::temporary();
+    node.expect(201, "PUT", "twins/a", Some(json!({"desired": {"price": 1}})));
     // The parser copies the font for each style, which would take 2 GB of memory.
     let styles = format!(
         r#"<fonts><font><name val="{}"/></font></fonts><cellXfs>{}</cellXfs>"#,
@@ -78,7 +77,7 @@ fn workbook_that_exhausts_reader_memory_is_refused_and_next_one_is_read() {
 fn twinctl_reads_the_named_sheet() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));
-    assert_eq!(node.request("PUT", "twins/a", Some(json!({"desired": {"price": 1}}))).0, 201);
+    node.expect(201, "PUT", "twins/a", Some(json!({"desired": {"price": 1}})));
     let file = dir.path().join("prices.xlsx");
     fs::write(&file, workbook(ROWS, "", "")).unwrap();
     for (sheet, expected) in [("One", r#"-> {"price":2.49}"#), ("Two", "resolve with --sheet 'One'")] {

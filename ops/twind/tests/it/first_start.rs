@@ -23,7 +23,7 @@ fn start_succeeds_after_first_start_is_killed_at_various_points() {
             child.wait().unwrap();
         }
         let node = Twind::start(dir.path());
-        assert_eq!(node.request("GET", "sites", None).0, 200);
+        node.expect(200, "GET", "sites", None);
         node.kill();
     }
 }

@@ -63,7 +63,7 @@ fn restored_directory_reports_full_disk_and_starts_once_space_is_freed() {
         assert!(!runs, "the node must exit at once: {message}");
         disk.make_room();
         let node = Twind::start(&disk.data_dir());
-        assert_eq!(node.request("GET", "sites", None).0, 200);
+        node.expect(200, "GET", "sites", None);
         node.kill();
     }
     // The restore itself runs out of space.
@@ -102,7 +102,7 @@ fn start_after_interrupted_first_start_reports_full_disk() {
         ran_on += u32::from(runs);
         disk.make_room();
         let node = Twind::start(&dir);
-        assert_eq!(node.request("GET", "sites", None).0, 200);
+        node.expect(200, "GET", "sites", None);
         node.kill();
     }
     println!("{ran_on} started all the same");

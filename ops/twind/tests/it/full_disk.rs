@@ -84,8 +84,7 @@ fn put(node: &Twind, twin: &str, value: u64) -> (u16, Value) {
 }
 
 fn value(node: &Twind, twin: &str) -> Value {
-    let (status, read) = node.request("GET", &format!("twins/{twin}"), None);
-    assert_eq!(status, 200, "{read}");
+    let read = node.expect(200, "GET", &format!("twins/{twin}"), None);
     read["tags"]["value"].clone()
 }
 

@@ -44,6 +44,6 @@ fn slow_request_head_or_body_times_out() {
             assert!(took >= Duration::from_secs(timeout_s - 1), "{took:?}");
         }
     });
-    assert_eq!(node.request("GET", "twins/slow", None).0, 404);
+    node.expect(404, "GET", "twins/slow", None);
     node.kill();
 }

@@ -19,8 +19,7 @@ fn retry(node: &Twind, round: u64) -> (bool, String) {
 }
 
 fn desired(node: &Twind) -> (u64, u64) {
-    let (status, desired) = node.request("GET", "twins/t/desired", None);
-    assert_eq!(status, 200);
+    let desired = node.expect(200, "GET", "twins/t/desired", None);
     (desired["n"].as_u64().unwrap(), desired["$version"].as_u64().unwrap())
 }
 
@@ -29,7 +28,7 @@ fn retried_change_applies_once_when_node_is_killed_before_responding() {
     const OTHER: u64 = 1_000_000;
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({"desired": {"n": 0}}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({"desired": {"n": 0}})));
     let mut survived = 0;
     // Eight rounds, because a twin remembers eight idempotency keys and all keys are retried at the end.
     for round in 1..=8 {
@@ -50,7 +49,7 @@ fn retried_change_applies_once_when_node_is_killed_before_responding() {
             "the change applies once, whether the kill came before or after it"
         );
         // Another client writes. Retrying the change must not undo that write, even after another kill.
-        assert_eq!(node.request("PATCH", "twins/t", Some(json!({"desired": {"n": OTHER + round}}))).0, 200);
+        node.expect(200, "PATCH", "twins/t", Some(json!({"desired": {"n": OTHER + round}})));
         assert_eq!(retry(&node, round), (true, outcome.clone()));
         node.kill();
         node = Twind::start(dir.path());

@@ -4,14 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::process::{Twind, twind};
-
-fn start_error(dir: &Path, more: &[&str]) -> String {
-    let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
-    let output = twind(&args).arg(dir).args(more).output().unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty());
-    String::from_utf8(output.stderr).unwrap()
-}
+use crate::process::{Twind, start_error};
 
 fn lose_state(dir: &Path) {
     for file in ["log.redb", "log.journal", "state.redb"] {
@@ -23,7 +16,7 @@ fn lose_state(dir: &Path) {
 fn missing_state_fails_start_unless_begin_empty_is_set() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     let token = node.token.clone();
     node.kill();
     let identity = || std::fs::read_to_string(dir.path().join("node.json")).unwrap();
@@ -52,7 +45,7 @@ fn missing_state_fails_start_unless_begin_empty_is_set() {
         std::fs::remove_file(file).unwrap();
     }
     let node = Twind::start_with(dir.path(), &["--begin-empty"]);
-    assert_eq!(node.request("GET", "twins/t", None).0, 404);
+    node.expect(404, "GET", "twins/t", None);
     assert_eq!(node.token, token);
     node.kill();
     assert_ne!(identity(), before, "the node must have a new identity");

@@ -16,7 +16,7 @@ fn data_files_from_different_nodes_fail_start() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     for dir in [&one, &two] {
         let node = Twind::start(dir.path());
-        assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+        node.expect(201, "PUT", "twins/t", Some(json!({})));
         node.kill();
     }
     let (id_one, id_two) = (id_of(one.path()), id_of(two.path()));
@@ -43,7 +43,7 @@ fn data_files_from_different_nodes_fail_start() {
         std::fs::write(one.path().join(file), log).unwrap();
     }
     let node = Twind::start(one.path());
-    assert_eq!(node.request("GET", "twins/t", None).0, 200);
+    node.expect(200, "GET", "twins/t", None);
     node.kill();
     // A lost `node.json` is recreated with the node id from the data files.
     std::fs::remove_file(one.path().join("node.json")).unwrap();

@@ -60,6 +60,6 @@ fn rest_connection_flood_does_not_exhaust_file_descriptors() {
         response
     };
     let crowd: Vec<_> = (0..550).map(open_idle).collect();
-    assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "twins/t", Some(json!({})));
     drop(crowd);
 }

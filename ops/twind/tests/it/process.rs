@@ -8,6 +8,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
+use tempfile::TempDir;
 use twin_client::{ApiPath, Ca, Client, EventConnection, Method, Options};
 use twin_node_harness::Process;
 use twin_node_harness::http::{Endpoint, Request, Response};
@@ -81,6 +82,8 @@ pub struct Twind {
     pub ready: Value,
     pub token: String,
     pub door: Endpoint,
+    /// The data directory of a temporary node, which outlives the process.
+    pub temporary: Option<TempDir>,
 }
 
 impl Twind {
@@ -115,6 +118,13 @@ impl Twind {
     /// Starts a node and waits for its ready line. Its QUIC port is reserved, so it can restart on the same address.
     pub fn start(data_dir: &Path) -> Self {
         Self::start_with(data_dir, &[])
+    }
+
+    /// Starts a node in a directory of its own.
+    pub fn temporary() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let node = Self::start(dir.path());
+        Self { temporary: Some(dir), ..node }
     }
 
     pub fn start_with(data_dir: &Path, more: &[&str]) -> Self {
@@ -185,7 +195,7 @@ impl Twind {
         let token = std::fs::read_to_string(data_dir.join("admin.token")).unwrap_or_default().trim().to_owned();
         let ca_pem = std::fs::read_to_string(data_dir.join("ca.pem")).unwrap();
         let door = Endpoint::new(ready["http"].as_str().unwrap(), &ca_pem).unwrap();
-        Self { child, ca_pem, ready, token, door }
+        Self { child, ca_pem, ready, token, door, temporary: None }
     }
 
     pub fn signal(&self, signal: &str) {
@@ -263,6 +273,14 @@ impl Twind {
     /// Sends a request to a path below `/api/v1/`, and returns the status and the JSON body.
     pub fn request(&self, method: &str, path: &str, body: Option<Value>) -> (u16, Value) {
         self.request_with(method, path, body, "Accept: application/json")
+    }
+
+    /// Like `request`, but checks the status, and returns only the body.
+    #[track_caller]
+    pub fn expect(&self, status: u16, method: &str, path: &str, body: Option<Value>) -> Value {
+        let (found, body) = self.request(method, path, body);
+        assert_eq!(found, status, "{method} {path}: {body}");
+        body
     }
 
     /// Like `request`, with an additional header in the form `Name: value`.

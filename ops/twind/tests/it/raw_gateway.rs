@@ -17,7 +17,7 @@ use twin_transports::codec::{Frame, FrameReader, encode};
 use twin_transports::endpoint::{client_endpoint, connect};
 use twin_transports::frames::batch::BatchAck;
 use twin_transports::frames::device::{Attach, AttachItem};
-use twin_transports::frames::session::{Hello, Open, PROTOCOL_VERSION, Proof, Refused, StreamClass};
+use twin_transports::frames::session::{Hello, Open, Proof, Refused, StreamClass};
 use twin_transports::limits::FRAME_BYTES_MAX;
 
 use crate::process::Twind;
@@ -28,8 +28,7 @@ const WAIT: Duration = Duration::from_secs(60);
 /// Creates the site with open enrolment, adds a gateway to it, and returns the gateway's credentials.
 pub fn credentials(node: &Twind, site: &str, name: &str) -> Credentials {
     assert!(node.request("PUT", &format!("sites/{site}"), Some(json!({"enrolment": "open"}))).0 < 300);
-    let (status, made) = node.request("POST", &format!("sites/{site}/gateways"), Some(json!({"name": name})));
-    assert_eq!(status, 201, "{made}");
+    let made = node.expect(201, "POST", &format!("sites/{site}/gateways"), Some(json!({"name": name})));
     Credentials::from_json(&made.to_string()).unwrap()
 }
 
@@ -95,20 +94,10 @@ pub struct RawGateway {
 /// The `Hello` of a gateway's first boot, with an outbox id derived from `outbox`.
 pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
     Hello {
-        protocol: PROTOCOL_VERSION,
-        site: credentials.site.clone(),
-        name: credentials.name.clone(),
-        product_key: credentials.product_key.clone(),
         nonce: [7; 16],
-        outbox: OutboxId([outbox; 16]),
-        boot: Boot::new(1),
         boot_nonce: [2; 16],
         agent: "by hand".into(),
-        desired_many: true,
-        credit: false,
-        by_certificate: false,
-        lan: None,
-        follows_outage: false,
+        ..Hello::new(credentials, OutboxId([outbox; 16]), Boot::new(1))
     }
 }
 

@@ -140,7 +140,7 @@ fn start_fails_if_journal_is_older_than_state() {
     let journal = dir.path().join("log.journal");
     let node = Twind::start(dir.path());
     let put = |node: &Twind, twin: &str| {
-        assert_eq!(node.request("PUT", &format!("twins/{twin}"), Some(serde_json::json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("twins/{twin}"), Some(serde_json::json!({})));
     };
     put(&node, "one");
     let older = std::fs::read(&journal).unwrap();
@@ -155,6 +155,6 @@ fn start_fails_if_journal_is_older_than_state() {
     }
     std::fs::write(&journal, newest).unwrap();
     let node = Twind::start(dir.path());
-    assert_eq!(node.request("GET", "twins/two", None).0, 200);
+    node.expect(200, "GET", "twins/two", None);
     node.kill();
 }

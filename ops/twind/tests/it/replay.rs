@@ -43,8 +43,7 @@ fn recorded(rows: u64, rng: &mut SeededRng) -> Recorded {
 }
 
 fn assert_replayed(node: &Twind, device: &str, recorded: &Recorded) {
-    let (status, twin) = node.request("GET", &format!("twins/{device}"), None);
-    assert_eq!(status, 200, "{twin}");
+    let twin = node.expect(200, "GET", &format!("twins/{device}"), None);
     let reported = &twin["properties"]["reported"];
     assert_eq!(reported["timestamp"], recorded.last["timestamp"], "{device}");
     assert_eq!(reported["value"].as_f64(), recorded.last["value"].as_f64(), "{device}");
@@ -169,8 +168,8 @@ fn permanently_refused_rows_are_reported_and_do_not_block_other_devices() {
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     // The twin `foreign` belongs to another site.
-    assert_eq!(node.request("PUT", "sites/store-2", Some(json!({}))).0, 201);
-    assert_eq!(node.request("PUT", "twins/foreign", Some(json!({"site": "store-2"}))).0, 201);
+    node.expect(201, "PUT", "sites/store-2", Some(json!({})));
+    node.expect(201, "PUT", "twins/foreign", Some(json!({"site": "store-2"})));
     let (good, foreign) = (recorded(40, &mut SeededRng(5)), recorded(30, &mut SeededRng(6)));
     simulator.recording("good.csv", &good.text);
     simulator.recording("foreign.csv", &foreign.text);
@@ -195,13 +194,13 @@ fn refused_recording_does_not_fail_later_recordings_of_the_device() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    assert_eq!(node.request("PUT", "sites/store-2", Some(json!({}))).0, 201);
-    assert_eq!(node.request("PUT", "twins/s", Some(json!({"site": "store-2"}))).0, 201);
+    node.expect(201, "PUT", "sites/store-2", Some(json!({})));
+    node.expect(201, "PUT", "twins/s", Some(json!({"site": "store-2"})));
     let refused = "timestamp,value\nt1,1\nt2,2\n";
     simulator.recording("s.csv", refused);
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "rows=2 acked=0\n"), "{}", ended.stderr);
-    assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
+    node.expect(204, "DELETE", "twins/s", None);
     simulator.recording("s.csv", "timestamp,value\nt3,3\nt4,4\nt5,5\n");
     for _ in 0..2 {
         let ended = simulator.replay(&["s.csv"]);
@@ -245,8 +244,8 @@ fn discarded_dead_letters_count_as_refused_and_replayed_ones_as_acked() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    assert_eq!(node.request("PUT", "sites/store-2", Some(json!({}))).0, 201);
-    assert_eq!(node.request("PUT", "twins/s", Some(json!({"site": "store-2"}))).0, 201);
+    node.expect(201, "PUT", "sites/store-2", Some(json!({})));
+    node.expect(201, "PUT", "twins/s", Some(json!({"site": "store-2"})));
     simulator.recording("s.csv", "timestamp,value\nt1,1\nt2,2\nt3,3\nt4,4\n");
     let replayed = |acked: u64, discarded: u64| {
         let ended = simulator.replay(&["s.csv"]);
@@ -264,7 +263,7 @@ fn discarded_dead_letters_count_as_refused_and_replayed_ones_as_acked() {
     simulator.dead_letters(&["discard", "1"]);
     replayed(0, 1);
     // With the other site's twin deleted, two of the dead letters are replayed successfully.
-    assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
+    node.expect(204, "DELETE", "twins/s", None);
     simulator.dead_letters(&["replay", "2", "3"]);
     replayed(2, 1);
     simulator.dead_letters(&["discard", "--all"]);
@@ -299,7 +298,7 @@ fn replay_with_revoked_gateway_fails_instead_of_waiting() {
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     simulator.recording("s.csv", "timestamp,value\nt1,1\n");
-    assert_eq!(node.request("DELETE", "sites/store-1/gateways/gw-1", None).0, 204);
+    node.expect(204, "DELETE", "sites/store-1/gateways/gw-1", None);
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), ""), "{}", ended.stderr);
     assert!(ended.stderr.contains("the node refused this gateway"), "{}", ended.stderr);
@@ -338,7 +337,7 @@ fn twin_deleted_during_replay_is_recreated() {
     let _replay = simulator.start("200", &["s.csv"]);
     let reported = || node.request("GET", "twins/s", None).1["properties"]["reported"]["$version"].as_u64();
     until("the device reports", || reported() > Some(1));
-    assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
+    node.expect(204, "DELETE", "twins/s", None);
     // The site's enrolment is open, so the twin is recreated when the next report attaches the device.
     until("the twin is recreated", || reported().is_some());
     let made_again = reported();

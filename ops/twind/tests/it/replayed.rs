@@ -77,8 +77,7 @@ impl Recorded {
 
 /// The twin's properties and alarms, from the REST API.
 fn twin_state(node: &Twind) -> (Value, Value) {
-    let (status, twin) = node.request("GET", "twins/label", None);
-    assert_eq!(status, 200, "{twin}");
+    let twin = node.expect(200, "GET", "twins/label", None);
     (twin["properties"].clone(), node.request("GET", "twins/label/alarms", None).1)
 }
 

@@ -65,8 +65,7 @@ struct LoadedGateway {
 
 impl LoadedGateway {
     fn add(node: &Twind, name: &str, devices: usize) -> Self {
-        let (status, credentials) = node.request("POST", "sites/store/gateways", Some(json!({ "name": name })));
-        assert_eq!(status, 201, "{credentials}");
+        let credentials = node.expect(201, "POST", "sites/store/gateways", Some(json!({ "name": name })));
         let devices = (0..devices).map(|number| TwinId::new(&format!("{name}-d{number}")).unwrap()).collect();
         let state = tempfile::tempdir().unwrap();
         Self::open(node.ready["quic"].as_str().unwrap(), credentials.to_string(), state, devices, 0)
@@ -169,8 +168,7 @@ fn versions(twin: &Value) -> [u64; 4] {
 }
 
 fn all_twins(node: &Twind) -> BTreeMap<String, Value> {
-    let (status, page) = node.request("GET", "twins?limit=1000", None);
-    assert_eq!(status, 200);
+    let page = node.expect(200, "GET", "twins?limit=1000", None);
     let twins = page["twins"].as_array().unwrap().clone();
     twins.into_iter().map(|twin| (twin["deviceId"].as_str().unwrap().to_owned(), twin)).collect()
 }
@@ -184,13 +182,13 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let node = Twind::start(&first);
-    assert_eq!(node.request("PUT", "sites/store", Some(json!({"enrolment": "open"}))).0, 201);
+    node.expect(201, "PUT", "sites/store", Some(json!({"enrolment": "open"})));
     let quic = node.ready["quic"].as_str().unwrap().to_owned();
     let mut gateways: Vec<LoadedGateway> =
         (0..3).map(|number| LoadedGateway::add(&node, &format!("g{number}"), 30)).collect();
     until("all devices reported", || gateways.iter().all(|g| g.acked.load(Ordering::Relaxed) > 20));
     for price in 1..=3 {
-        assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}}))).0, 200);
+        node.expect(200, "PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}})));
     }
 
     let (roamer, made_later) = (TwinId::new("roamer").unwrap(), TwinId::new("made-later").unwrap());
@@ -208,7 +206,7 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     let goal = acked(&gateways) + 30;
     until("more reports are acknowledged", || acked(&gateways) > goal);
     for price in 4..=9 {
-        assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}}))).0, 200);
+        node.expect(200, "PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}})));
     }
     let restarted = gateways.remove(0).restart().await;
     gateways.insert(0, restarted);
@@ -273,7 +271,7 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     // The desired price has reverted to the backup's value, and the device receives it.
     let converged = || node.request("GET", "twins/g0-d0", None).1["convergence"]["/price"]["state"].clone();
     until("the restored price is applied", || converged() == "applied");
-    assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": 10}}))).0, 200);
+    node.expect(200, "PATCH", "twins/g0-d0", Some(json!({"desired": {"price": 10}})));
     until("a new price is applied", || converged() == "applied");
     for gateway in gateways {
         gateway.gateway.shutdown().await;
@@ -287,7 +285,7 @@ fn small_backup() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let node = Twind::start(&folder.path().join("node"));
     for number in 0..20 {
         let path = format!("twins/t{number}");
-        assert_eq!(node.request("PUT", &path, Some(json!({"desired": {"a": number}}))).0, 201);
+        node.expect(201, "PUT", &path, Some(json!({"desired": {"a": number}})));
     }
     let file = folder.path().join("a.twinbackup");
     let bytes = back_up(&node, &file);

@@ -44,7 +44,7 @@ fn encrypted_state_and_backup_need_the_state_key() {
     let with_key: Vec<&str> = with_key.iter().map(String::as_str).collect();
 
     let node = Twind::start_with(&dir, &with_key);
-    assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
+    node.expect(201, "PUT", "twins/label", Some(json!({"desired": {"price": VALUE}})));
     let bytes = back_up(&node, &backup);
     node.kill();
     assert!(!shows_a_value(&dir) && !contains(&bytes, VALUE) && !contains(&bytes, "PRIVATE KEY"));
@@ -64,7 +64,7 @@ fn encrypted_state_and_backup_need_the_state_key() {
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o600)).unwrap();
     // An encrypted directory stays encrypted when the node starts without `--encrypt-state`.
     let node = Twind::start_with(&dir, &with_key[1..]);
-    assert_eq!(node.request("PUT", "twins/another", Some(json!({"desired": {"price": VALUE}}))).0, 201);
+    node.expect(201, "PUT", "twins/another", Some(json!({"desired": {"price": VALUE}})));
     assert!(!contains(&back_up(&node, &backup), VALUE));
     node.kill();
     assert!(!shows_a_value(&dir));
@@ -85,7 +85,7 @@ fn encrypted_state_and_backup_need_the_state_key() {
     assert!(!shows_a_value(&unsaid));
     assert!(start_error(&unsaid, &[]).contains("without its state key: provide the key"));
     let node = Twind::start(&plain);
-    assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
+    node.expect(201, "PUT", "twins/label", Some(json!({"desired": {"price": VALUE}})));
     // To encrypt an existing node, restore its backup with a key and `--encrypt-state`.
     let (plain_backup, moved) = (folder.path().join("b.twinbackup"), folder.path().join("moved"));
     assert!(contains(&back_up(&node, &plain_backup), VALUE));
@@ -156,7 +156,7 @@ fn state_key_without_encrypt_state_seals_ca_key_but_not_twin_values() {
 
     // A node starts without a state key, and is given one later.
     let node = Twind::start(&dir);
-    assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
+    node.expect(201, "PUT", "twins/label", Some(json!({"desired": {"price": VALUE}})));
     let plain_backup = folder.path().join("plain.twinbackup");
     assert!(contains(&back_up(&node, &plain_backup), "PRIVATE KEY"));
     node.kill();

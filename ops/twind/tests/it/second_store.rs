@@ -14,7 +14,7 @@ fn second_simulated_store_needs_an_id_prefix() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     std::fs::write(folder.path().join("token"), &node.token).unwrap();
-    assert_eq!(node.request("PUT", "twins/label-0001", Some(json!({"desired": {}}))).0, 201);
+    node.expect(201, "PUT", "twins/label-0001", Some(json!({"desired": {}})));
     let (quic, http) = (node.ready["quic"].as_str().unwrap(), node.ready["http"].as_str().unwrap());
     let mut store = Command::new(simulator::program());
     store.current_dir(folder.path()).args(["store", "--cluster", quic, "--url", http, "--token-file", "token"]);
@@ -43,7 +43,7 @@ fn running_store_exits_with_id_prefix_hint_on_id_conflict() {
     std::fs::write(folder.path().join("token"), &node.token).unwrap();
     // Creates a conflict on the second device id. The startup check looks only at the first id, so it misses this
     // conflict, just as it would if two stores started simultaneously.
-    assert_eq!(node.request("PUT", "twins/label-0002", Some(json!({"desired": {}}))).0, 201);
+    node.expect(201, "PUT", "twins/label-0002", Some(json!({"desired": {}})));
     let (quic, http) = (node.ready["quic"].as_str().unwrap(), node.ready["http"].as_str().unwrap());
     let mut store = Command::new(simulator::program());
     store.current_dir(folder.path()).args(["store", "--cluster", quic, "--url", http, "--token-file", "token"]);

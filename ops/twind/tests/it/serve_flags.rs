@@ -34,7 +34,7 @@ fn smallest_audit_log_size_keeps_two_files_per_kind() {
     // The second audit file is full, so the next change starts a third file.
     fs::write(file(2), " ".repeat((2 << 20) - 1) + "\n").unwrap();
     let node = Twind::start_with(dir.path(), &["--audit-log-mib", "12"]);
-    assert_eq!(node.request("PUT", "sites/s", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "sites/s", Some(json!({})));
     until("the oldest file is deleted", || !file(1).exists());
     assert!(file(2).exists() && file(3).exists());
 }

@@ -47,9 +47,7 @@ impl Simulator {
     /// Creates the site with open enrolment if necessary, and adds a gateway to it.
     pub fn new(node: &Twind, site: &str, gateway: &str) -> Self {
         assert!(node.request("PUT", &format!("sites/{site}"), Some(json!({"enrolment": "open"}))).0 < 300);
-        let (status, credentials) =
-            node.request("POST", &format!("sites/{site}/gateways"), Some(json!({"name": gateway})));
-        assert_eq!(status, 201, "{credentials}");
+        let credentials = node.expect(201, "POST", &format!("sites/{site}/gateways"), Some(json!({"name": gateway})));
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("gw.json"), credentials.to_string()).unwrap();
         Self {
@@ -141,8 +139,7 @@ impl Simulator {
     /// Rotates the gateway's key, and saves the new credentials, which contain the node's current CA.
     pub fn renew(&self, node: &Twind, gateway: &str) {
         let keys = format!("sites/{}/gateways/{gateway}/keys", self.site);
-        let (status, credentials) = node.request("POST", &keys, Some(json!({"overlapSeconds": 0})));
-        assert_eq!(status, 201, "{credentials}");
+        let credentials = node.expect(201, "POST", &keys, Some(json!({"overlapSeconds": 0})));
         std::fs::write(self.folder.path().join("gw.json"), credentials.to_string()).unwrap();
     }
 

@@ -36,7 +36,7 @@ fn read_without_traceparent_gets_a_span_when_traces_are_exported() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start_with(dir.path(), &["--otlp-endpoint", &url, "--trace-ratio", "1"]);
-    assert_eq!(node.request("GET", "twins/none", None).0, 404);
+    node.expect(404, "GET", "twins/none", None);
     node.signal("-TERM");
     assert!(node.wait().0.success());
     let mut exported = exports.recv_timeout(Duration::from_secs(60)).expect("an export before the node exits");
@@ -106,7 +106,7 @@ fn otel_variables_set_service_name_and_tls_collector() {
             ("OTEL_TRACES_SAMPLER_ARG", OsStr::new("")),
         ],
     );
-    assert_eq!(node.request("GET", "twins/none", None).0, 404);
+    node.expect(404, "GET", "twins/none", None);
     node.signal("-TERM");
     assert!(node.wait().0.success());
     let export = collector.exports.recv_timeout(TIMEOUT).expect("an export before the node exits");
@@ -141,7 +141,7 @@ fn trace_requests(requests: usize, variables: &[(&str, &str)]) -> Traced {
         Twind::start_logging_with_env(&dir.path().join("data"), std::fs::File::create(&log).unwrap(), &variables);
 
     for _ in 0..requests {
-        assert_eq!(node.request("GET", "twins/none", None).0, 404);
+        node.expect(404, "GET", "twins/none", None);
     }
     node.signal("-TERM");
     assert!(node.wait().0.success());

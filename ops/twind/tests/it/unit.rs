@@ -115,8 +115,7 @@ fn unit_joins_cluster_with_token_from_systemd_credential() {
     let first = Twind::start_with(&dir.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);
     let nodes = || first.request("GET", "nodes", None).1;
     let peer = wait_for("the node's peer address is known", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
-    let (status, made) = first.request("POST", "nodes:invite", Some(json!({})));
-    assert_eq!(status, 201, "{made}");
+    let made = first.expect(201, "POST", "nodes:invite", Some(json!({})));
     let root = dir.path().to_str().unwrap();
     let here = |text: &str| text.replace("%S", root).replace("%t", root).replace("%n", "twind.service");
     let words: Vec<String> = service("ExecStart").split(' ').skip(1).map(here).collect();

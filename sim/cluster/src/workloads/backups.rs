@@ -146,7 +146,7 @@ fn write_backup(name: &str, backup: &[u8]) -> RestoreOptions {
     let data_dir = std::env::temp_dir().join(name);
     let from = data_dir.with_extension("twinbackup");
     std::fs::write(&from, backup).expect("cannot write the backup");
-    RestoreOptions { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false }
+    RestoreOptions::new(from, data_dir)
 }
 
 fn restore_whole(options: &RestoreOptions) {

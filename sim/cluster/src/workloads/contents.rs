@@ -1,8 +1,6 @@
 //! Uploads content, and has a screen device show the latest upload. Checks that **an acknowledged upload survives, and
 //! a device gets the right bytes.**
 
-use std::fmt::Write as _;
-
 use anyhow::ensure;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -21,11 +19,7 @@ const CONTENT_BYTES_MAX: usize = 300_000;
 static UPLOADED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 fn sha256(bytes: &[u8]) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    digest.as_ref().iter().fold(String::new(), |mut hex, byte| {
-        write!(hex, "{byte:02x}").expect("a string takes any text");
-        hex
-    })
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
 fn upload(world: &World) {

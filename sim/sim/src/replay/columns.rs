@@ -223,8 +223,7 @@ pub(super) fn is_id(cell: &str) -> bool {
         let is_hexadecimal = mantissa.len() > 1 || cell.contains('E') && exponent.len() > 1;
         return is_hexadecimal && all_digits(mantissa) && all_digits(exponent);
     }
-    all_digits(cell.strip_prefix(['-', '+']).unwrap_or(cell))
-        && value(cell).is_some_and(|value| value.as_str().is_some())
+    all_digits(cell.trim_prefix(['-', '+'])) && value(cell).is_some_and(|value| value.as_str().is_some())
 }
 
 /// The text that a row contributes to its recording's mark. Numeric strings are converted to numbers, as in the marks
@@ -248,7 +247,7 @@ fn number_of_text(text: &str) -> Option<Value> {
 }
 
 fn unpadded(cell: &str) -> Option<Value> {
-    let digits = cell.strip_prefix(['-', '+']).unwrap_or(cell);
+    let digits = cell.trim_prefix(['-', '+']);
     let is_integer = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     let fits = |integer: i64| (-INTEGER_MAX..=INTEGER_MAX).contains(&integer);
     if is_integer && !cell.parse().is_ok_and(fits) {

@@ -4,10 +4,7 @@
 //! Without the hash, another recording with the same first row would be mistaken for the reported recording.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
-
-use serde::{Deserialize, Serialize};
 
 use super::position::ReplayPosition;
 use super::recording::Recording;
@@ -17,14 +14,6 @@ use crate::state_file;
 
 /// The name of the file in the state folder.
 const FILE: &str = "positions.json";
-const VERSION: u32 = 1;
-
-#[derive(Debug, Serialize, Deserialize)]
-struct LegacyPositionsFile {
-    version: u32,
-    /// The positions, keyed by source name as in the outbox.
-    positions: BTreeMap<String, u64>,
-}
 
 /// The upgraded positions, by source name.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -33,24 +22,14 @@ pub(super) struct LegacyReplayPositions(BTreeMap<String, u64>);
 impl LegacyReplayPositions {
     pub(super) fn load(folder: &Path) -> Result<Self, StateError> {
         let path = folder.join(FILE);
-        let note = |message: String| StateError::Note { path: path.clone(), message };
-        let bytes = match state_file::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(source) => return Err(StateError::Folder { path: folder.to_owned(), source }),
-        };
-        let written: LegacyPositionsFile = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
-        if written.version != VERSION {
-            return Err(note(format!("unsupported version {}, expected {VERSION}", written.version)));
-        }
-        Ok(Self(written.positions))
+        let loaded = state_file::load(&path, "positions")
+            .map_err(|source| StateError::Folder { path: folder.to_owned(), source })?;
+        loaded.map(Self).map_err(|message| StateError::Note { path, message })
     }
 
     pub(super) fn save(&self, folder: &Path) -> Result<(), StateError> {
-        let failed = |source| StateError::Folder { path: folder.to_owned(), source };
-        let written = LegacyPositionsFile { version: VERSION, positions: self.0.clone() };
-        let bytes = serde_json::to_vec(&written).map_err(|error| failed(error.into()))?;
-        state_file::write(folder, FILE, &bytes).map_err(failed)
+        state_file::save(folder, FILE, "positions", &self.0)
+            .map_err(|source| StateError::Folder { path: folder.to_owned(), source })
     }
 
     pub(super) fn get(&self, source: &str) -> Option<ReplayPosition> {

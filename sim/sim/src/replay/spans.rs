@@ -6,7 +6,6 @@
 //! number define a span.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -33,14 +32,6 @@ struct DeadLetterSpan {
     from_row: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct SpansFile {
-    version: u32,
-    devices: BTreeMap<String, Vec<DeadLetterSpan>>,
-}
-
-const VERSION: u32 = 1;
-
 /// A recording's state at the start of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordingStartState<'a> {
@@ -59,24 +50,14 @@ pub(super) struct DeadLetterSpans(BTreeMap<String, Vec<DeadLetterSpan>>);
 impl DeadLetterSpans {
     pub(super) fn load(folder: &Path) -> Result<Self, StateError> {
         let path = folder.join(FILE);
-        let note = |message: String| StateError::Note { path: path.clone(), message };
-        let bytes = match state_file::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(source) => return Err(StateError::Folder { path: folder.to_owned(), source }),
-        };
-        let written: SpansFile = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
-        if written.version != VERSION {
-            return Err(note(format!("unsupported version {}, expected {VERSION}", written.version)));
-        }
-        Ok(Self(written.devices))
+        let loaded = state_file::load(&path, "devices")
+            .map_err(|source| StateError::Folder { path: folder.to_owned(), source })?;
+        loaded.map(Self).map_err(|message| StateError::Note { path, message })
     }
 
     pub(super) fn save(&self, folder: &Path) -> Result<(), StateError> {
-        let failed = |source| StateError::Folder { path: folder.to_owned(), source };
-        let written = SpansFile { version: VERSION, devices: self.0.clone() };
-        let bytes = serde_json::to_vec(&written).map_err(|error| failed(error.into()))?;
-        state_file::write(folder, FILE, &bytes).map_err(failed)
+        state_file::save(folder, FILE, "devices", &self.0)
+            .map_err(|source| StateError::Folder { path: folder.to_owned(), source })
     }
 
     /// Returns true if a span must be opened for this recording before any of its rows is reported.

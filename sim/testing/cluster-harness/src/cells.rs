@@ -1,7 +1,7 @@
 //! Adds further cells to a three-node cluster, and sends commands to a cell's leader.
 
 use twin_cluster::{CellHandle, EnrolmentPolicy};
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -25,7 +25,7 @@ pub async fn put(cells: &[CellHandle], may: impl Fn(usize) -> bool, (id, site): 
         let leads = leader(cells, &may).await;
         let tags = Value::empty_object();
         let desired = desired.clone();
-        let command = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
+        let command = TwinCommand::put(Some(site.clone()), tags, desired);
         match cells[leads].call(&twin(id), command, 10).await {
             Ok(_) => return,
             Err(refusal) => assert!(begun.elapsed() < PATIENCE, "{refusal}"),
@@ -99,7 +99,7 @@ pub async fn make(cells: &[CellHandle], id: &str, site: &SiteId) -> Result<Comma
         let site = Some(site.clone());
         let tags = tags.clone();
         let desired = desired.clone();
-        TwinCommand::Put { site, tags, desired, precondition: Precondition::None }
+        TwinCommand::put(site, tags, desired)
     };
     ask(cells, id, put).await
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use twin_cluster::{CellHandle, EnrolmentPolicy, PlacementView};
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -113,12 +113,7 @@ impl Cells {
     /// Puts a twin in `site`, with `value` as its only desired property, `v`.
     pub async fn set(&self, site: &SiteId, id: &str, value: i64) {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let put = || TwinCommand::Put {
-            site: Some(site.clone()),
-            tags: Value::empty_object(),
-            desired: desired.clone(),
-            precondition: Precondition::None,
-        };
+        let put = || TwinCommand::put(Some(site.clone()), Value::empty_object(), desired.clone());
         self.ask(site, id, put).await.unwrap();
     }
 

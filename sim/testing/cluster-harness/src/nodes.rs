@@ -14,7 +14,7 @@ use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{CellHandle, ClusterOptions, NodeHandle};
 use twin_core::clock::{Clock, SystemClock};
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::{DirectoryDisk, Disk, FORMAT_VERSION, Storage, StorageOptions, StorageStats};
@@ -231,8 +231,7 @@ impl Member {
     /// Puts a twin whose desired property `v` is `value`.
     pub async fn put(&self, id: &str, value: impl Display) -> Result<CommandAnswer, Refusal> {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let command =
-            TwinCommand::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
+        let command = TwinCommand::put(None, Value::empty_object(), desired);
         self.cluster.call(&twin(id), command, 10).await
     }
 }

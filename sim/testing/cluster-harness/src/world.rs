@@ -92,17 +92,7 @@ impl World {
     /// Attaches a device, as a session does.
     pub async fn attach(&self, id: &str, sender: &MessageSender, saw: u64) -> Result<CommandAnswer, Refusal> {
         let sender = sender.clone();
-        self.submit(
-            id,
-            TwinCommand::Attach {
-                sender,
-                saw: AttachmentNo::new(saw),
-                may_create: false,
-                is_new: true,
-                knows: <_>::default(),
-            },
-        )
-        .await
+        self.submit(id, TwinCommand::attach(sender, AttachmentNo::new(saw))).await
     }
 
     /// Submits a report, as a session does.

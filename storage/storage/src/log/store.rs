@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
+use std::mem::DropGuard;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -91,24 +92,9 @@ impl LogStore {
         self.failure.check()?;
         let (reply, done) = oneshot::channel();
         self.group.with_view(|view| self.sender.send(make(view, reply)).map_err(closed))?;
-        let _waited_for = WaiterGuard::enter(&self.waited_for);
+        self.waited_for.fetch_add(1, Ordering::Relaxed);
+        let _waited_for = DropGuard::new((), |()| _ = self.waited_for.fetch_sub(1, Ordering::Relaxed));
         done.await.map_err(closed)?
-    }
-}
-
-/// A guard that counts one waiter.
-struct WaiterGuard<'a>(&'a AtomicUsize);
-
-impl<'a> WaiterGuard<'a> {
-    fn enter(count: &'a AtomicUsize) -> Self {
-        count.fetch_add(1, Ordering::Relaxed);
-        Self(count)
-    }
-}
-
-impl Drop for WaiterGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

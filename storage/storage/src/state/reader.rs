@@ -169,6 +169,24 @@ impl GroupReader {
         self.scan_within(family, prefix, after, (limit, SCAN_BYTES_MAX))
     }
 
+    /// Iterates over all rows whose keys start with `prefix`, in key order. Reads a page at a time, so the rows need
+    /// not be from one moment. An error ends the iteration.
+    pub fn rows(&self, family: Family, prefix: &[u8]) -> impl Iterator<Item = Result<(Bytes, Bytes), ReadError>> {
+        let scan = move |after| self.scan(family, prefix, Option::<Bytes>::as_deref(&after), SCAN_ROWS_MAX);
+        let (mut page, mut next) = (Vec::new().into_iter(), Some(None));
+        std::iter::from_fn(move || {
+            if page.len() == 0 {
+                let ScanPage { rows, more } = match scan(next.take()?) {
+                    Ok(page) => page,
+                    Err(error) => return Some(Err(error)),
+                };
+                next = rows.last().filter(|_| more).map(|(key, _)| Some(key.clone()));
+                page = rows.into_iter();
+            }
+            page.next().map(Ok)
+        })
+    }
+
     /// Like `scan`, but also stops after the row that brings the total size to `bytes_max`.
     pub fn scan_within(
         &self,

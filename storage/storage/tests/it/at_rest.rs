@@ -72,14 +72,9 @@ fn read_all(storage: &Storage, rows: &Rows) -> Option<Rows> {
     }
     let mut found = Rows::new();
     for family in FAMILIES {
-        let mut after: Option<Bytes> = None;
-        loop {
-            let scan = reader.scan(family, b"", after.as_deref(), 4096).ok()?;
-            after = scan.rows.last().map(|(key, _)| key.clone());
-            found.extend(scan.rows.into_iter().map(|(key, value)| ((family, key), value)));
-            if !scan.more {
-                break;
-            }
+        for row in reader.rows(family, b"") {
+            let (key, value) = row.ok()?;
+            found.insert((family, key), value);
         }
     }
     Some(found)

@@ -55,15 +55,8 @@ fn rows_of(storage: &Storage, cell: CellId) -> Rows {
     let reader = storage.reader().group(cell).expect("it is open");
     let mut rows = Rows::new();
     for family in Family::ALL {
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let scan = reader.scan(family, b"", after.as_deref(), 4096).expect("readable");
-            after = scan.rows.last().map(|(key, _)| key.to_vec());
-            rows.extend(scan.rows.into_iter().map(|(key, value)| ((family, key.to_vec()), value.to_vec())));
-            if !scan.more {
-                break;
-            }
-        }
+        let found = reader.rows(family, b"").map(|row| row.expect("readable"));
+        rows.extend(found.map(|(key, value)| ((family, key.to_vec()), value.to_vec())));
     }
     rows
 }

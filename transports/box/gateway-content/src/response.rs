@@ -1,6 +1,5 @@
 //! The HTTP response to a `GET` or `HEAD` of a content.
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ pub(crate) const ONLY_IF_CACHED: &str = "only-if-cached";
 pub(crate) const CACHED_BYTES: &str = "twin-cached-bytes";
 
 /// An HTTP response for hyper. If the content stalls or is damaged, the body ends before its `Content-Length`.
-pub type ContentResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub type ContentResponse = Response<UnsyncBoxBody<Bytes, !>>;
 
 /// Responds with the requested byte range, streaming bytes that are not cached yet as they arrive.
 pub(crate) fn respond(
@@ -81,7 +80,7 @@ pub(crate) fn respond(
         let reader = BodyReader { shared: Arc::clone(shared), stored, range, verified: None, may_fetch };
         let frames = futures_util::stream::unfold(reader, |mut reader| async move {
             let bytes = reader.next_part().await.ok()??;
-            Some((Ok::<_, Infallible>(Frame::data(bytes)), reader))
+            Some((Ok::<_, !>(Frame::data(bytes)), reader))
         });
         *response.body_mut() = StreamBody::new(frames).boxed_unsync();
     }

@@ -1,6 +1,5 @@
 //! The HTTP server for neighbours and devices. Any client that knows a content's hash can read that content.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -77,7 +76,7 @@ async fn serve(shared: &Arc<CacheShared>, listener: &TcpListener) {
         let service = service_fn(move |request: Request<Incoming>| {
             let shared = Arc::clone(&shared);
             let (request, _) = request.into_parts();
-            async move { Ok::<_, Infallible>(handle(&shared, &request).await) }
+            async move { Ok::<_, !>(handle(&shared, &request).await) }
         });
 
         let mut builder = http1::Builder::new();

@@ -58,7 +58,7 @@ impl ServerSentEventParser {
 
         let line = String::from_utf8_lossy(&bytes);
         let (field, value) = line.split_once(':').unwrap_or((&line, ""));
-        let value = value.strip_prefix(' ').unwrap_or(value);
+        let value = value.trim_prefix(' ');
 
         match field {
             "event" => value.clone_into(&mut self.name),

@@ -19,7 +19,7 @@ impl Client {
     /// Redeems the single-use code of a sign-in link, and returns the bearer token of the new session.
     pub fn exchange_sign_in_code(&self, code: &str) -> Result<String, Error> {
         let request = Request::new(Method::POST, ApiPath::public("/console/token"))
-            .json_of(&CodeExchange { code: code.to_owned() });
+            .json_of(&CodeExchange { code: Some(code.to_owned()) });
         Ok(self.send(&request)?.json::<NewToken>()?.token)
     }
 }

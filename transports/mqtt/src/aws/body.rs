@@ -260,10 +260,9 @@ pub(crate) fn seconds(at: WallTime) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+    use twin_core::command::{CommandAnswer, TwinCommand};
     use twin_core::ids::{SiteId, TwinId};
     use twin_core::json::parse;
-    use twin_core::later_writes::OpenChanges;
     use twin_core::numbers::Floor;
     use twin_core::twin::{StepContext, Twin};
 
@@ -275,13 +274,7 @@ mod tests {
     }
 
     fn shadow(twin: &mut Twin, at: i64, desired: &str, reported: &str) -> Shadow {
-        let context = StepContext {
-            now: WallTime::new(at),
-            floor: Floor::new(0),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(WallTime::new(at), Floor::new(0));
         let (desired, reported) = (Some(change(None, &json(desired))), Some(change(None, &json(reported))));
         let command = TwinCommand::ChangeBoth {
             site: SiteId::default_site(),
@@ -299,17 +292,8 @@ mod tests {
     #[test]
     fn shadow_bodies_match_the_aws_documentation() {
         let mut twin = Twin::absent(TwinId::new("lamp-8").unwrap());
-        let (empty, context) = (
-            Value::empty_object,
-            StepContext {
-                now: WallTime::new(0),
-                floor: Floor::new(0),
-                observed: false,
-                holder_is_offline: false,
-                open_changes: OpenChanges::NONE,
-            },
-        );
-        let put = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
+        let (empty, context) = (Value::empty_object, StepContext::new(WallTime::new(0), Floor::new(0)));
+        let put = TwinCommand::put(None, empty(), empty());
         twin.step(put, context).answer.unwrap();
         assert!(!shadow(&mut twin, 0, "{}", "{}").exists());
         let first = shadow(&mut twin, 1_000, r#"{"color":"red","rgb":[1,2]}"#, r#"{"color":"blue","on":true}"#);

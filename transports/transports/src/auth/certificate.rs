@@ -2,8 +2,6 @@
 //! ignores the certificate's issuer and subject names. So the certificate can be renewed for the same key without
 //! telling the node.
 
-use std::fmt;
-
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{AlgorithmIdentifier, CertificateDer, alg_id};
@@ -174,12 +172,7 @@ pub(crate) fn check_chain(chain: &[CertificateDer<'_>]) -> Result<(), Certificat
 
 /// Formats bytes as hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    use fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(bytes)
 }
 
 fn sha256(bytes: &[u8]) -> [u8; SHA256_BYTES] {

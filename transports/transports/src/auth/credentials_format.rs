@@ -60,7 +60,7 @@ impl CredentialsFile {
 
     pub(super) fn read(text: &str) -> Result<Self, CredentialsError> {
         // Strip a byte order mark, which may still be present if the application read the file itself.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = text.trim_prefix('\u{feff}');
         let format = |error: serde_json::Error| CredentialsError::Format { message: error.to_string() };
         /// Reads only the version, which is checked first because another version may have any structure.
         #[derive(Deserialize)]

@@ -1,135 +1,62 @@
-//! A minimal MessagePack encoder, for data that is encoded once and then only copied. It writes the same bytes as
-//! rmp-serde, without serde's overhead of a `Result` for each value.
+//! MessagePack for data that is encoded once and then only copied. Writes the same bytes as rmp-serde, but into a
+//! [`BufMut`], which must have room for them, and so without a `Result` for each value.
 
 use bytes::BufMut;
+use rmp::encode;
 use twin_core::value::{Number, Value};
+
+const HAS_ROOM: &str = "the buffer has room";
 
 /// Writes `nil`.
 pub fn nil(out: &mut impl BufMut) {
-    out.put_u8(0xc0);
+    encode::write_nil(&mut out.writer()).expect(HAS_ROOM);
 }
 
 /// Writes a boolean.
 pub fn boolean(out: &mut impl BufMut, value: bool) {
-    out.put_u8(if value { 0xc3 } else { 0xc2 });
+    encode::write_bool(&mut out.writer(), value).expect(HAS_ROOM);
 }
 
 /// Writes an unsigned integer in its shortest encoding.
 #[inline]
 pub fn uint(out: &mut impl BufMut, value: u64) {
-    match value {
-        0..0x80 => out.put_u8(value as u8),
-        0x80..=0xff => out.put_slice(&[0xcc, value as u8]),
-        0x100..=0xffff => {
-            let [a, b] = (value as u16).to_be_bytes();
-            out.put_slice(&[0xcd, a, b]);
-        }
-        0x1_0000..=0xffff_ffff => {
-            let [a, b, c, d] = (value as u32).to_be_bytes();
-            out.put_slice(&[0xce, a, b, c, d]);
-        }
-        _ => {
-            out.put_u8(0xcf);
-            out.put_u64(value);
-        }
-    }
+    encode::write_uint(&mut out.writer(), value).expect(HAS_ROOM);
 }
 
 /// Writes a signed integer in its shortest encoding.
 #[inline]
 pub fn int(out: &mut impl BufMut, value: i64) {
-    match value {
-        0.. => uint(out, value.cast_unsigned()),
-        -32..=-1 => out.put_i8(value as i8),
-        -0x80..=-33 => out.put_slice(&[0xd0, (value as i8).cast_unsigned()]),
-        -0x8000..=-0x81 => {
-            out.put_u8(0xd1);
-            out.put_i16(value as i16);
-        }
-        -0x8000_0000..=-0x8001 => {
-            out.put_u8(0xd2);
-            out.put_i32(value as i32);
-        }
-        _ => {
-            out.put_u8(0xd3);
-            out.put_i64(value);
-        }
-    }
+    encode::write_sint(&mut out.writer(), value).expect(HAS_ROOM);
 }
 
 /// Writes a 64-bit float.
 #[inline]
 pub fn float(out: &mut impl BufMut, value: f64) {
-    let mut bytes = [0xcb; 9];
-    bytes[1..].copy_from_slice(&value.to_be_bytes());
-    out.put_slice(&bytes);
+    encode::write_f64(&mut out.writer(), value).expect(HAS_ROOM);
 }
 
 /// Writes a string.
 #[inline]
 pub fn text(out: &mut impl BufMut, text: &str) {
-    match text.len() {
-        length @ 0..32 => out.put_u8(0xa0 | length as u8),
-        length @ 32..=0xff => out.put_slice(&[0xd9, length as u8]),
-        length @ 0x100..=0xffff => {
-            out.put_u8(0xda);
-            out.put_u16(length as u16);
-        }
-        length => {
-            out.put_u8(0xdb);
-            out.put_u32(length as u32);
-        }
-    }
-    out.put_slice(text.as_bytes());
+    encode::write_str(&mut out.writer(), text).expect(HAS_ROOM);
 }
 
 /// Writes a byte string.
 #[inline]
 pub fn binary(out: &mut impl BufMut, bytes: &[u8]) {
-    match bytes.len() {
-        length @ 0..=0xff => out.put_slice(&[0xc4, length as u8]),
-        length @ 0x100..=0xffff => {
-            out.put_u8(0xc5);
-            out.put_u16(length as u16);
-        }
-        length => {
-            out.put_u8(0xc6);
-            out.put_u32(length as u32);
-        }
-    }
-    out.put_slice(bytes);
+    encode::write_bin(&mut out.writer(), bytes).expect(HAS_ROOM);
 }
 
 /// Writes an array header. The caller then writes `length` elements.
 #[inline]
 pub fn array(out: &mut impl BufMut, length: usize) {
-    match length {
-        0..16 => out.put_u8(0x90 | length as u8),
-        16..=0xffff => {
-            out.put_u8(0xdc);
-            out.put_u16(length as u16);
-        }
-        _ => {
-            out.put_u8(0xdd);
-            out.put_u32(length as u32);
-        }
-    }
+    encode::write_array_len(&mut out.writer(), length as u32).expect(HAS_ROOM);
 }
 
 /// Writes a map header. The caller then writes `length` pairs of key and value.
 #[inline]
 pub fn map(out: &mut impl BufMut, length: usize) {
-    match length {
-        0..16 => out.put_u8(0x80 | length as u8),
-        16..=0xffff => {
-            out.put_u8(0xde);
-            out.put_u16(length as u16);
-        }
-        _ => {
-            out.put_u8(0xdf);
-            out.put_u32(length as u32);
-        }
-    }
+    encode::write_map_len(&mut out.writer(), length as u32).expect(HAS_ROOM);
 }
 
 /// Writes any value.

@@ -6,6 +6,7 @@ use twin_core::numbers::{Boot, OutboxId, OwnerOrder, WallTime};
 use twin_core::record;
 
 use super::health::Health;
+use crate::auth::Credentials;
 
 /// The protocol version of this release. Any other version is refused with `unsupported-protocol`.
 pub const PROTOCOL_VERSION: u32 = 1;
@@ -74,6 +75,28 @@ record! {
         /// Whether the gateway has been trying to connect for a while. This indicates an outage, so other gateways of
         /// its site may have a backlog.
         pub follows_outage: bool = false,
+    }
+}
+
+impl Hello {
+    /// The first message of a gateway without credit, certificate or LAN. The caller sets the nonces.
+    pub fn new(credentials: &Credentials, outbox: OutboxId, boot: Boot) -> Self {
+        Self {
+            protocol: PROTOCOL_VERSION,
+            site: credentials.site.clone(),
+            name: credentials.name.clone(),
+            product_key: credentials.product_key.clone(),
+            nonce: [0; 16],
+            outbox,
+            boot,
+            boot_nonce: [0; 16],
+            agent: String::new(),
+            desired_many: true,
+            credit: false,
+            by_certificate: false,
+            lan: None,
+            follows_outage: false,
+        }
     }
 }
 

@@ -193,8 +193,12 @@ pub trait SessionBackend: Send + Sync + 'static {
         self.submit(twin, command, bytes, reply);
     }
 
-    /// Submits the messages of one batch in order. Equivalent to [`SessionBackend::submit`] for each, but cheaper.
-    fn submit_all(&self, batch: Vec<SubmittedMessage>);
+    /// Submits the messages of one batch in order. A backend may do that more cheaply than one by one.
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
+            self.submit(&twin, command, bytes, reply);
+        }
+    }
 
     /// Calls `watcher` on each committed change of a twin, until the returned guard is dropped. Returns `None` if the
     /// limit on watchers has been reached.

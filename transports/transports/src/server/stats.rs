@@ -1,5 +1,6 @@
 //! The transport's counters. Plain atomics; the node turns them into metrics.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::distrust::DistrustingAddresses;
@@ -26,23 +27,14 @@ impl Counter {
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    pub(super) fn enter(&self) -> GaugeGuard<'_> {
+    pub(super) fn enter(&self) -> impl Sized {
         self.0.fetch_add(1, Ordering::Relaxed);
-        GaugeGuard(self)
+        DropGuard::new((), |()| _ = self.0.fetch_sub(1, Ordering::Relaxed))
     }
 
     /// The gauge's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// Decrements its gauge when dropped.
-pub(super) struct GaugeGuard<'a>(&'a Gauge);
-
-impl Drop for GaugeGuard<'_> {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -18,9 +18,7 @@ use twin_transports::credit::NodeLoad;
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{
-    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, VerifiedHello,
-};
+use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, VerifiedHello};
 
 /// When the backend answers a submitted command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -205,12 +203,6 @@ impl SessionBackend for Recorder {
         match *self.answering.lock() {
             Answering::Held => self.held.lock().push((twin.clone(), command, reply)),
             Answering::Now => reply.send(self.answer(twin, &command)),
-        }
-    }
-
-    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
-        for SubmittedMessage { twin, command, bytes, reply } in batch {
-            self.submit(&twin, command, bytes, reply);
         }
     }
 

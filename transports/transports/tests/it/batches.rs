@@ -40,7 +40,7 @@ fn batch_of(batcher: &mut StateBatcher, twins: std::ops::Range<usize>) -> StateB
     batcher.take(None).unwrap()
 }
 
-fn ack(frame: Frame) -> BatchAck {
+pub(crate) fn ack(frame: Frame) -> BatchAck {
     match frame {
         Frame::BatchAck(ack) => ack,
         other => panic!("not an ack: {other:?}"),

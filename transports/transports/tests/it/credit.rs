@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
 use twin_transports::codec::Frame;
-use twin_transports::frames::batch::{BatchAck, StateBatch, StateMessage, WireBody};
+use twin_transports::frames::batch::{StateBatch, StateMessage, WireBody};
 use twin_transports::frames::session::{StreamClass, Welcome};
 use twin_transports::limits::{CREDIT_WINDOW_BYTES_MIN, MESSAGE_CREDIT_BYTES};
 
+use crate::batches::ack;
 use crate::gateway::{Gateway, hello, next};
 use crate::server::TestServer;
 
@@ -30,13 +31,6 @@ fn batch(number: u64) -> StateBatch {
         StateMessage { twin: 0, stay: Stay::default(), first: Seq::new(number), more: 0, body: WireBody::Lost };
     let twins = if number == 1 { vec![TwinId::new("esl-1").unwrap()] } else { vec![] };
     StateBatch { batch: number, reset: false, twins, paths: vec![], messages: vec![message], trace: None }
-}
-
-fn ack(frame: Frame) -> BatchAck {
-    match frame {
-        Frame::BatchAck(ack) => ack,
-        other => panic!("{other:?}"),
-    }
 }
 
 #[twin_sim_kernel::test]

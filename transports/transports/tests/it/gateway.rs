@@ -9,9 +9,7 @@ use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::auth::{Credentials, export, proof_input};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::endpoint::{client_endpoint, connect};
-use twin_transports::frames::session::{
-    Challenge, Hello, Open, PROTOCOL_VERSION, Proof, Refused, StreamClass, Welcome,
-};
+use twin_transports::frames::session::{Challenge, Hello, Open, Proof, Refused, StreamClass, Welcome};
 use twin_transports::limits::FRAME_BYTES_MAX;
 
 use crate::server::{TestServer, WAIT};
@@ -27,20 +25,10 @@ pub(crate) struct Gateway {
 
 pub(crate) fn hello(credentials: &Credentials) -> Hello {
     Hello {
-        protocol: PROTOCOL_VERSION,
-        site: credentials.site.clone(),
-        name: credentials.name.clone(),
-        product_key: credentials.product_key.clone(),
         nonce: [7; 16],
-        outbox: OutboxId([1; 16]),
-        boot: Boot::new(1),
         boot_nonce: [2; 16],
         agent: "test".into(),
-        desired_many: true,
-        credit: false,
-        by_certificate: false,
-        lan: None,
-        follows_outage: false,
+        ..Hello::new(credentials, OutboxId([1; 16]), Boot::new(1))
     }
 }
 

@@ -2,9 +2,8 @@
 //! the row's size. Nothing is timed.
 
 use bytes::BytesMut;
-use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
+use twin_core::command::{MessageSender, StateBody, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -30,32 +29,15 @@ fn sender() -> MessageSender {
 }
 
 fn context(round: u64) -> StepContext {
-    StepContext {
-        now: WallTime::new(1_800_000_000_000 + round as i64 * 250),
-        floor: Floor::default(),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    }
+    StepContext::new(WallTime::new(1_800_000_000_000 + round as i64 * 250), Floor::default())
 }
 
 fn attached(id: &TwinId) -> Twin {
     let mut twin = Twin::absent(id.clone());
     let empty = Value::empty_object();
-    let put = TwinCommand::Put {
-        site: Some(sender().gateway.site),
-        tags: empty.clone(),
-        desired: empty,
-        precondition: Precondition::None,
-    };
+    let put = TwinCommand::put(Some(sender().gateway.site), empty.clone(), empty);
     twin.step(put, context(0)).answer.unwrap();
-    let attach = TwinCommand::Attach {
-        sender: sender(),
-        saw: AttachmentNo::default(),
-        may_create: false,
-        is_new: true,
-        knows: <_>::default(),
-    };
+    let attach = TwinCommand::attach(sender(), AttachmentNo::default());
     twin.step(attach, context(0)).answer.unwrap();
     twin
 }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
@@ -29,20 +28,13 @@ fn server() -> TestServer {
     let server = TestServer::start();
     server.backend.answer_with(|twin, command| {
         let site = SiteId::new(if twin.as_str() == "esl-2" { "store-2" } else { "store-1" }).unwrap();
-        let put = TwinCommand::Put {
-            site: Some(site),
-            tags: Value::Object(Members::from([("secret".into(), "of the back office".into())])),
-            desired: Value::Object(Members::from([("name".into(), twin.as_str().into())])),
-            precondition: Precondition::None,
-        };
+        let put = TwinCommand::put(
+            Some(site),
+            Value::Object(Members::from([("secret".into(), "of the back office".into())])),
+            Value::Object(Members::from([("name".into(), twin.as_str().into())])),
+        );
         let mut twin = Twin::absent(twin.clone());
-        let context = StepContext {
-            now: WallTime::new(1),
-            floor: twin_core::numbers::Floor::default(),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(WallTime::new(1), twin_core::numbers::Floor::default());
         twin.step(put, context).answer.unwrap();
         twin.step(command.clone(), context).answer
     });

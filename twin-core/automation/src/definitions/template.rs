@@ -16,7 +16,6 @@ use twin_core::aws;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::id_pattern::{self, IdPattern};
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Floor, WallTime};
 use twin_core::path::Path;
 use twin_core::refusal::{Refusal, RuleViolation};
@@ -186,13 +185,7 @@ fn draft_with(id: &TwinId, site: &SiteId, tags: &Members, desired: Option<Value>
         precondition: Precondition::None,
         credentials: None,
     };
-    let context = StepContext {
-        now: WallTime::default(),
-        floor: Floor::default(),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    };
+    let context = StepContext::new(WallTime::default(), Floor::default());
     let mut twin = Twin::absent(id.clone());
     twin.step(put, context);
     twin

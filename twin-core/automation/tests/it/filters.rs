@@ -48,8 +48,7 @@ fn a_write_with_an_idempotency_key_is_filtered_too() {
     let mut twin = Fridge::new();
     twin.define(DefinitionKind::Filter, "label", LABEL);
     let tags = json(r#"{"kind": "label"}"#);
-    let change =
-        TwinCommand::Put { site: None, tags, desired: json(r#"{"price": -1}"#), precondition: Precondition::None };
+    let change = TwinCommand::put(None, tags, json(r#"{"price": -1}"#));
     let once =
         IdempotentChange { key: IdempotencyKey::new("k").unwrap(), fingerprint: RequestFingerprint(1, 0), change };
     assert_eq!(refused(twin.turn(TwinCommand::Once(Box::new(once))).map(drop)), "/desired/price");

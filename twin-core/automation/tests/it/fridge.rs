@@ -142,16 +142,8 @@ impl Fridge {
             sweeps: 0,
         };
         let (site, tags, desired) = (Some(sender().gateway.site), json(r#"{"kind": "fridge"}"#), json("{}"));
-        fridge.turn(TwinCommand::Put { site, tags, desired, precondition: Precondition::None }).unwrap();
-        fridge
-            .turn(TwinCommand::Attach {
-                sender: sender(),
-                saw: AttachmentNo::new(0),
-                may_create: false,
-                is_new: true,
-                knows: <_>::default(),
-            })
-            .unwrap();
+        fridge.turn(TwinCommand::put(site, tags, desired)).unwrap();
+        fridge.turn(TwinCommand::attach(sender(), AttachmentNo::new(0))).unwrap();
         fridge.define(DefinitionKind::Sink, "all", r#"{"format": "webhook", "send": ["alarm", "event", "reminder"]}"#);
         fridge
     }
@@ -183,14 +175,7 @@ impl Fridge {
         let other =
             MessageSender { gateway: GatewayId { name: "g2".parse().unwrap(), ..sender().gateway }, ..sender() };
         self.turn(TwinCommand::Detach { sender: sender() }).unwrap();
-        self.turn(TwinCommand::Attach {
-            sender: other,
-            saw: AttachmentNo::new(1),
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        })
-        .unwrap();
+        self.turn(TwinCommand::attach(other, AttachmentNo::new(1))).unwrap();
     }
 
     /// Puts a definition, and returns its number.

@@ -134,9 +134,7 @@ fn a_takeover_clears_no_alarm_until_the_new_gateway_hears_the_device() {
     let mut other = sender();
     other.gateway = GatewayId { name: "g2".parse().unwrap(), ..other.gateway };
     let saw = fridge.twin.document().unwrap().attachment;
-    fridge
-        .turn(TwinCommand::Attach { sender: other, saw, may_create: false, is_new: true, knows: <_>::default() })
-        .unwrap();
+    fridge.turn(TwinCommand::attach(other, saw)).unwrap();
     fridge.wait(1000);
     assert_eq!(fridge.open_alarms(), ["device-offline"]);
     declare(&mut fridge, Polled, "");

@@ -1,7 +1,7 @@
 //! The value of an active rule does not outlive the rule through a copy of the twin or a revert.
 
 use twin_automation::{DefinitionKind, TwinRequest, TwinResponse};
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep, FleetChangedProperty};
 use twin_core::json::to_compact;
 use twin_core::twin::Twin;
@@ -108,12 +108,7 @@ fn no_rule_selects_the_placeholder_of_a_move() {
         fridge.define(DefinitionKind::Rule, "free", r#"{"when": "properties.desired.price = 0", "alarm": {}}"#);
         fridge.twin = Twin::absent(id.parse().unwrap());
         let site = Some(sender().gateway.site);
-        let put = TwinCommand::Put {
-            site,
-            tags: json("{}"),
-            desired: json(r#"{"price": 0}"#),
-            precondition: Precondition::None,
-        };
+        let put = TwinCommand::put(site, json("{}"), json(r#"{"price": 0}"#));
         fridge.turn(put).unwrap();
         assert_eq!(fridge.open_alarms().len(), usize::from(is_selected), "{id}");
     }
@@ -123,7 +118,7 @@ fn no_rule_selects_the_placeholder_of_a_move() {
 fn a_rule_writes_its_otherwise_although_a_put_has_removed_its_value() {
     let mut fridge = warm_fridge();
     let tags = json(r#"{"kind": "fridge", "aisle": 3}"#);
-    fridge.turn(TwinCommand::Put { site: None, tags, desired: json("{}"), precondition: Precondition::None }).unwrap();
+    fridge.turn(TwinCommand::put(None, tags, json("{}"))).unwrap();
     fridge.report(4);
     assert_eq!(fridge.desired(), COLD);
 }

@@ -168,15 +168,7 @@ fn after_a_restore_a_poll_confirms_a_value_only_once_it_is_reported_again() {
 fn a_box_that_has_lost_its_state_confirms_no_value_that_it_has_not_sent() {
     let (mut fridge, series) = polled();
     let sender = MessageSender { outbox: OutboxId([77; 16]), ..sender() };
-    fridge
-        .turn(TwinCommand::Attach {
-            sender,
-            saw: AttachmentNo::new(0),
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        })
-        .unwrap();
+    fridge.turn(TwinCommand::attach(sender, AttachmentNo::new(0))).unwrap();
     fridge.declare(DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""), 0, 0);
     fridge.wait(HOUR);
     assert_eq!(fridge.series(series).len(), 2);

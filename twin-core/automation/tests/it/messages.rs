@@ -57,15 +57,7 @@ pub(crate) fn connect(fridge: &mut Fridge, number: u64) -> MessageSender {
     let gateway = GatewayId { name: "mqtt".parse().unwrap(), ..sender().gateway };
     let sender = MessageSender { gateway, stay: Stay { boot: Boot::new(number), counter: 1 }, ..sender() };
     let saw = fridge.twin.document().unwrap().attachment;
-    fridge
-        .turn(TwinCommand::Attach {
-            sender: sender.clone(),
-            saw,
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        })
-        .unwrap();
+    fridge.turn(TwinCommand::attach(sender.clone(), saw)).unwrap();
     sender
 }
 

@@ -124,13 +124,7 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
 
 /// Closes one method call with an unknown outcome.
 fn close_stale_call(twin: &mut Twin, call: CallNo, now: WallTime) -> TwinCommit {
-    let context = StepContext {
-        now,
-        floor: Floor::default(),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    };
+    let context = StepContext::new(now, Floor::default());
     let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
 
     let rows = twin.encode(step.changed);

@@ -89,7 +89,7 @@ fn answers() -> (Arc<dyn AnswerReceiver>, Answered) {
 
 fn put() -> TwinCommand {
     let empty = Value::empty_object;
-    TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None }
+    TwinCommand::put(None, empty(), empty())
 }
 
 /// Creates a loaded grain, whose twin does not exist yet.

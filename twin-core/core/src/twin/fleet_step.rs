@@ -108,13 +108,7 @@ mod tests {
     use crate::later_writes::OpenChanges;
     use crate::numbers::{ChangeOrder, Floor, WallTime};
 
-    const CONTEXT: StepContext = StepContext {
-        now: WallTime::new(1),
-        floor: Floor::new(0),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    };
+    const CONTEXT: StepContext = StepContext::new(WallTime::new(1), Floor::new(0));
 
     fn json(text: &str) -> Value {
         parse(text.as_bytes(), "test").unwrap()
@@ -123,7 +117,7 @@ mod tests {
     fn twin(tags: &str, desired: &str) -> Twin {
         let mut twin = Twin::absent(TwinId::new("label").unwrap());
         let site = Some(SiteId::new("s").unwrap());
-        let put = TwinCommand::Put { site, tags: json(tags), desired: json(desired), precondition: Precondition::None };
+        let put = TwinCommand::put(site, json(tags), json(desired));
         twin.step(put, CONTEXT).answer.unwrap();
         twin
     }

@@ -249,10 +249,9 @@ fn pointer(keys: &[&str]) -> Box<str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Precondition, TwinCommand};
+    use crate::command::TwinCommand;
     use crate::ids::{SiteId, TwinId};
     use crate::json::parse;
-    use crate::later_writes::OpenChanges;
     use crate::numbers::Floor;
     use crate::twin::{StepContext, Twin};
     use crate::view::ViewAudience;
@@ -263,15 +262,8 @@ mod tests {
         let mut put = |desired: &str, at| {
             let json = |text: &str| parse(text.as_bytes(), "test").unwrap();
             let site = Some(SiteId::new("s").unwrap());
-            let put =
-                TwinCommand::Put { site, tags: json("{}"), desired: json(desired), precondition: Precondition::None };
-            let context = StepContext {
-                now: WallTime::new(at),
-                floor: Floor::default(),
-                observed: false,
-                holder_is_offline: false,
-                open_changes: OpenChanges::NONE,
-            };
+            let put = TwinCommand::put(site, json("{}"), json(desired));
+            let context = StepContext::new(WallTime::new(at), Floor::default());
             twin.step(put, context).answer.unwrap();
             twin.view(&ViewAudience::BackOffice).unwrap().unapplied().unwrap()
         };

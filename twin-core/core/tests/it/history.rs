@@ -7,7 +7,6 @@ use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
 use twin_core::history::{Author, History, HistoryEntry, NewHistoryEntry};
 use twin_core::ids::TwinId;
 use twin_core::json::{parse, to_compact};
-use twin_core::later_writes::OpenChanges;
 use twin_core::limits::HISTORY_BYTES_MAX;
 use twin_core::merge::merge_patch;
 use twin_core::numbers::{Floor, Incarnation, WallTime};
@@ -17,13 +16,7 @@ use twin_core::value::Value;
 
 use crate::arbitrary;
 
-const CONTEXT: StepContext = StepContext {
-    now: WallTime::new(7),
-    floor: Floor::new(0),
-    observed: false,
-    holder_is_offline: false,
-    open_changes: OpenChanges::NONE,
-};
+const CONTEXT: StepContext = StepContext::new(WallTime::new(7), Floor::new(0));
 const LIFE: Incarnation = Incarnation::new(1);
 
 fn json(text: &str) -> Value {
@@ -40,7 +33,7 @@ impl Recorded {
     fn new() -> Self {
         let mut twin = Twin::absent(TwinId::new("label").unwrap());
         let empty = Value::empty_object;
-        let put = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
+        let put = TwinCommand::put(None, empty(), empty());
         assert_eq!(twin.step(put, CONTEXT).history, None, "an empty twin is no change of a section");
         Self { twin, row: None }
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use proptest::prelude::*;
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{IdempotencyKey, TwinId};
-use twin_core::later_writes::OpenChanges;
 use twin_core::limits::{IDEMPOTENCY_KEPT_MIN, IDEMPOTENCY_KEYS_MAX};
 use twin_core::numbers::{CellId, Floor, OwnerClock, WallTime};
 use twin_core::once::{IdempotentAnswer, IdempotentChange, OwnerTime, RequestFingerprint};
@@ -60,13 +59,7 @@ impl Bench {
     }
 
     fn context(&self) -> StepContext {
-        StepContext {
-            now: WallTime::new(7),
-            floor: self.floor,
-            observed: true,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        }
+        StepContext { observed: true, ..StepContext::new(WallTime::new(7), self.floor) }
     }
 
     fn stored(&mut self, before: &Twin, step: StepResult) -> Result<CommandAnswer, Refusal> {
@@ -119,7 +112,7 @@ fn desired(n: i64) -> Value {
 }
 
 fn put(n: i64) -> TwinCommand {
-    TwinCommand::Put { site: None, tags: Value::empty_object(), desired: desired(n), precondition: Precondition::None }
+    TwinCommand::put(None, Value::empty_object(), desired(n))
 }
 
 fn patch(n: i64) -> TwinCommand {
@@ -412,13 +405,7 @@ mod calls {
         let gateway = GatewayId { site: SiteId::default_site(), name };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
         let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
-        bench.plain(TwinCommand::Attach {
-            sender,
-            saw: AttachmentNo::default(),
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        });
+        bench.plain(TwinCommand::attach(sender, AttachmentNo::default()));
         bench
     }
 

@@ -1,7 +1,5 @@
 //! Test helpers: twins as JSON documents, and queries over them.
 
-use std::convert::Infallible;
-
 use twin_core::json::parse;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
@@ -31,9 +29,9 @@ impl Twin {
 }
 
 impl FieldSource for Twin {
-    type Error = Infallible;
+    type Error = !;
 
-    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, !> {
         Ok(self.find(field).map(|value| match value {
             Value::String(text) if *field == TwinField::LastActivityTime => Scalar::Time(parse_time(text).unwrap()),
             Value::Bool(value) => Scalar::Bool(*value),
@@ -44,7 +42,7 @@ impl FieldSource for Twin {
         }))
     }
 
-    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, !> {
         Ok(self.find(field).cloned())
     }
 }
@@ -80,7 +78,7 @@ pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryRe
             for twin in found {
                 let row = query.fields_of(twin).unwrap()?;
                 let bytes = row_bytes(&row);
-                ranking.add(&query, twin, || Ok::<_, Infallible>((row, bytes))).unwrap()?;
+                ranking.add(&query, twin, || Ok::<_, !>((row, bytes))).unwrap()?;
             }
             Ok(ranking.finish())
         }

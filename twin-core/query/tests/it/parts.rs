@@ -1,7 +1,5 @@
 //! Merged results of several cells must equal the result of one cell with all twins.
 
-use std::convert::Infallible;
-
 use proptest::prelude::*;
 use twin_core::value::Members;
 use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError, ResultShape, TopRows};
@@ -31,7 +29,7 @@ fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResul
         let mut ranking = TopRows::new(&query);
         for twin in cell.iter().filter(|twin| query.holds(**twin).unwrap()) {
             let id = twin.0.as_object().unwrap()["id"].as_str().unwrap().to_owned();
-            let row = || Ok::<_, Infallible>(((id, query.fields_of(*twin)?.unwrap()), 100));
+            let row = || Ok::<_, !>(((id, query.fields_of(*twin)?.unwrap()), 100));
             ranking.add(&query, *twin, row).unwrap()?;
         }
         rows.extend(ranking.finish_ranked().into_iter().map(|(values, (id, row))| (id, values, row)));

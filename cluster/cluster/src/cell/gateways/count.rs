@@ -4,7 +4,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use twin_core::refusal::Refusal;
 use twin_storage::GroupReader;
 use twin_storage::families::{Family, gateway as gateway_family};
@@ -49,18 +48,14 @@ impl GatewayCount {
 
 fn count(reader: &GroupReader) -> Result<u64, Refusal> {
     let mut count = 0;
-    let mut after: Option<Bytes> = None;
-    loop {
-        let page = reader.scan(Family::Gateway, &[], after.as_deref(), usize::MAX).map_err(unreadable)?;
-        for (key, value) in &page.rows {
-            let gateway = gateway_family::decode(key).map_err(unreadable)?;
-            let row: GatewayRow = decode("gateway", value).map_err(unreadable)?;
-            count += u64::from(!row.removed && gateway.name.as_str() != MQTT_GATEWAY);
-        }
-
-        match page.rows.last() {
-            Some((key, _)) if page.more && count < GATEWAY_COUNT_MAX => after = Some(key.clone()),
-            _ => return Ok(count),
+    for row in reader.rows(Family::Gateway, &[]) {
+        let (key, value) = row.map_err(unreadable)?;
+        let gateway = gateway_family::decode(&key).map_err(unreadable)?;
+        let row: GatewayRow = decode("gateway", &value).map_err(unreadable)?;
+        count += u64::from(!row.removed && gateway.name.as_str() != MQTT_GATEWAY);
+        if count >= GATEWAY_COUNT_MAX {
+            break;
         }
     }
+    Ok(count)
 }

@@ -1,6 +1,5 @@
 //! Removes gateways, and optionally marks their twins for deletion.
 
-use bytes::Bytes;
 use twin_consensus::LeaderHandle;
 use twin_core::ids::GatewayId;
 use twin_core::refusal::Refusal;
@@ -9,7 +8,6 @@ use twin_storage::families::{Family, gateway as gateway_family};
 
 use super::gateways::{CellGateways, not_found, put, unreadable};
 use super::rows::GatewayRow;
-use crate::limits::SITE_GATEWAYS_MAX;
 use crate::refusals::newest;
 use crate::rows::decode;
 
@@ -56,21 +54,13 @@ impl CellGateways {
     /// Lists the removed gateways whose twins are being deleted. Reads the rows of all gateways.
     pub(crate) fn pending_twin_deletions(&self) -> Result<Vec<GatewayId>, Refusal> {
         let mut found = Vec::new();
-        let mut after: Option<Bytes> = None;
-        loop {
-            let scan = self.cell.reader().scan(Family::Gateway, &[], after.as_deref(), SITE_GATEWAYS_MAX);
-            let scan = scan.map_err(unreadable)?;
-            for (key, value) in &scan.rows {
-                let row: GatewayRow = decode("gateway", value).map_err(unreadable)?;
-                if row.loses_twins {
-                    found.push(gateway_family::decode(key).map_err(unreadable)?);
-                }
-            }
-            match scan.rows.last() {
-                Some((key, _)) if scan.more => after = Some(key.clone()),
-                _ => return Ok(found),
+        for row in self.cell.reader().rows(Family::Gateway, &[]) {
+            let (key, value) = row.map_err(unreadable)?;
+            if decode::<GatewayRow>("gateway", &value).map_err(unreadable)?.loses_twins {
+                found.push(gateway_family::decode(&key).map_err(unreadable)?);
             }
         }
+        Ok(found)
     }
 }
 

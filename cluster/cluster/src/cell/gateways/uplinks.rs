@@ -2,6 +2,7 @@
 //! gateway whether it still holds an uplink, and how often each uplink's holder has changed.
 
 use std::collections::{HashMap, HashSet};
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,35 +32,17 @@ struct UplinkArbiterState {
     reached_by_fewer: HashMap<SiteId, GatewayName>,
 }
 
-/// Guard that marks a gateway's release of the uplink as in progress until the guard is dropped.
-pub(crate) struct UplinkReleaseGuard<'a>(&'a UplinkArbiter, GatewayId);
-
-impl Drop for UplinkReleaseGuard<'_> {
-    fn drop(&mut self) {
-        self.0.0.lock().releasing.remove(&self.1);
-    }
-}
-
-/// Guard that marks a claim to a site's uplink as in progress until the guard is dropped.
-pub(crate) struct UplinkClaimGuard<'a>(&'a UplinkArbiter, SiteId);
-
-impl Drop for UplinkClaimGuard<'_> {
-    fn drop(&mut self) {
-        self.0.0.lock().claiming.remove(&self.1);
-    }
-}
-
 impl UplinkArbiter {
-    /// Begins a claim to a site's uplink. `None` if another claim is in progress.
-    pub(crate) fn claim(&self, site: &SiteId) -> Option<UplinkClaimGuard<'_>> {
+    /// Begins a claim to a site's uplink, until the result is dropped. `None` if another claim is in progress.
+    pub(crate) fn claim(&self, site: &SiteId) -> Option<impl Sized + use<'_>> {
         let is_first = self.0.lock().claiming.insert(site.clone());
-        is_first.then(|| UplinkClaimGuard(self, site.clone()))
+        is_first.then(|| DropGuard::new(site.clone(), |site| _ = self.0.lock().claiming.remove(&site)))
     }
 
-    /// Begins a gateway's release of the uplink. `None` if one is already in progress.
-    pub(crate) fn release(&self, gateway: &GatewayId) -> Option<UplinkReleaseGuard<'_>> {
+    /// Begins a gateway's release of the uplink, until the result is dropped. `None` if one is already in progress.
+    pub(crate) fn release(&self, gateway: &GatewayId) -> Option<impl Sized + use<'_>> {
         let is_first = self.0.lock().releasing.insert(gateway.clone());
-        is_first.then(|| UplinkReleaseGuard(self, gateway.clone()))
+        is_first.then(|| DropGuard::new(gateway.clone(), |gateway| _ = self.0.lock().releasing.remove(&gateway)))
     }
 
     /// Records whether the pinned gateway's claim was refused because that gateway is reachable by fewer neighbours

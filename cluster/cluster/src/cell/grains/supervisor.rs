@@ -73,7 +73,7 @@ mod tests {
 
     use tokio::sync::mpsc;
     use twin_core::clock::SystemClock;
-    use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+    use twin_core::command::{CommandAnswer, TwinCommand};
     use twin_core::grain::{AnswerReceiver, ReplyHandle};
     use twin_core::ids::TwinId;
     use twin_core::refusal::Refusal;
@@ -97,7 +97,7 @@ mod tests {
 
     fn put() -> TwinCommand {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());
-        TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }
+        TwinCommand::put(None, tags, desired)
     }
 
     /// Returns one activation queue, and `count` twin ids with the prefix `name` that hash to it.

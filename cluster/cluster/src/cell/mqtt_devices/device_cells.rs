@@ -20,7 +20,7 @@ use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::link;
 use twin_transports::server::{
-    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher, VerifiedHello, WatchGuard,
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
 use crate::FIRST_CELL;
@@ -240,12 +240,6 @@ impl SessionBackend for DeviceCells {
 
     fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.backend(self.of_twin(twin)).submit_urgent(twin, command, bytes, reply);
-    }
-
-    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
-        for SubmittedMessage { twin, command, bytes, reply } in batch {
-            self.submit(&twin, command, bytes, reply);
-        }
     }
 
     fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {

@@ -132,18 +132,11 @@ impl GroupCredentials {
     fn rows(&self, row_type: &RowType) -> Result<Vec<GroupCredentialRow>, Refusal> {
         let registry = self.context.first_cell();
         let mut rows = Vec::new();
-        let mut after: Option<Bytes> = None;
-        loop {
-            let page = registry.reader().scan(enrolment::FAMILY, row_type.prefix, after.as_deref(), GROUP_KEYS_MAX);
-            let page = page.map_err(|error| unreadable("the group credentials", error))?;
-            for (key, row) in page.rows {
-                rows.push(decode(ROW, &row).map_err(|error| unreadable("a group credential", error))?);
-                after = Some(key);
-            }
-            if !page.more {
-                return Ok(rows);
-            }
+        for row in registry.reader().rows(enrolment::FAMILY, row_type.prefix) {
+            let (_, row) = row.map_err(|error| unreadable("the group credentials", error))?;
+            rows.push(decode(ROW, &row).map_err(|error| unreadable("a group credential", error))?);
         }
+        Ok(rows)
     }
 
     fn credentials(&self, row_type: &RowType) -> Result<Vec<GroupCredential>, Refusal> {

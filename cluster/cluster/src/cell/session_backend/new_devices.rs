@@ -137,17 +137,12 @@ impl CellHandle {
     fn count_matching(&self, site: &SiteId, pattern: &IdPattern) -> Result<usize, Refusal> {
         let prefix = site_twin::prefix_of_ids(site, &pattern.in_site(site.as_str()).0);
         let mut count = 0;
-        let mut after = None;
-        loop {
-            let page = self.store.reader().scan(Family::SiteTwin, &prefix, after.as_deref(), usize::MAX);
-            let page = page.map_err(|error| unreadable("a site's twins", error))?;
-            let ids = page.rows.iter().filter_map(|(key, _)| site_twin::decode(key).ok());
-            count += ids.filter(|(_, id)| pattern.matches(id.as_str(), site.as_str())).count();
-            match page.rows.into_iter().last() {
-                Some((key, _)) if page.more => after = Some(key),
-                _ => return Ok(count),
-            }
+        for row in self.store.reader().rows(Family::SiteTwin, &prefix) {
+            let (key, _) = row.map_err(|error| unreadable("a site's twins", error))?;
+            count +=
+                usize::from(site_twin::decode(&key).is_ok_and(|(_, id)| pattern.matches(id.as_str(), site.as_str())));
         }
+        Ok(count)
     }
 
     pub(super) fn note_unknown_device(&self, twin: &TwinId, gateway: &GatewayId, reason: &'static str) {

@@ -135,29 +135,23 @@ impl Sites {
             return Err(Refusal::Invalid { message: format!("device {both} cannot be both added and removed") });
         }
 
-        let prefix_bytes = site_device::prefix(site).len();
+        let prefix = site_device::prefix(site);
         let mut total = 0;
         let mut is_new = vec![true; add.len()];
         let mut old = Vec::new();
-        let mut after = None::<Bytes>;
 
-        loop {
-            let scan = self.scan_devices(site, after.as_deref(), usize::MAX)?;
-            total += scan.rows.len();
-            for (key, _) in &scan.rows {
-                let id = &key[prefix_bytes..];
-                old.extend(find(&remove, id).map(|at| remove[at].clone()));
-                if let Some(at) = find(&add, id) {
-                    is_new[at] = false;
-                }
-            }
-
-            after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
-            if after.is_none() {
-                let new = add.into_iter().zip(is_new).filter_map(|(twin, is_new)| is_new.then_some(twin)).collect();
-                return Ok(DeviceListDiff { total, new, old });
+        for row in self.cell.store.reader().rows(Family::SiteDevice, &prefix) {
+            let (key, _) = row.map_err(|error| unreadable("a site's list", error))?;
+            let id = &key[prefix.len()..];
+            total += 1;
+            old.extend(find(&remove, id).map(|at| remove[at].clone()));
+            if let Some(at) = find(&add, id) {
+                is_new[at] = false;
             }
         }
+
+        let new = add.into_iter().zip(is_new).filter_map(|(twin, is_new)| is_new.then_some(twin)).collect();
+        Ok(DeviceListDiff { total, new, old })
     }
 
     /// Commits rows, retrying for up to `SITE_DEVICES_BUDGET_TIMEOUT` while the commit is refused as busy because a

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use twin_core::command::TwinCommand;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
 use twin_core::twin::StepContext;
@@ -45,13 +44,7 @@ async fn read(
     command: TwinCommand,
 ) -> Result<twin_core::command::CommandAnswer, Refusal> {
     let mut loaded = load(leadership.reader(), twin).await?;
-    let context = StepContext {
-        now: leadership.now(),
-        floor: Floor::default(),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    };
+    let context = StepContext::new(leadership.now(), Floor::default());
     let step = loaded.step(command, context);
     leadership.proven().await?;
     step.answer

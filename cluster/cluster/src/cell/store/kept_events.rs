@@ -12,6 +12,7 @@
 //! Since the events are rows, observers need no queue or registration: an observer's position is the id of the last
 //! event that it received.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -324,7 +325,15 @@ impl EventRetention {
         let OldestEvents { events, bytes, up_to } = oldest;
         let mut rows: Vec<_> =
             events.into_iter().map(|no| RowChange::delete(Family::Cluster, cluster::event(kind, no))).collect();
-        let deleting = EventDeletionGuard::new(self, bytes);
+
+        // Count the bytes until their deletion commits or fails. The guard must take no lock: a stopped committer drops
+        // it immediately, while `numbers` is still locked.
+        self.deleting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let deleting = DropGuard::new(Arc::clone(self), move |kept| {
+            kept.deleting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            kept.wake.notify_one();
+        });
+
         let mut numbers = self.numbers.write();
         if !numbers.is_led_by(lead) {
             return;
@@ -341,28 +350,6 @@ impl EventRetention {
         }
         rows.push(numbers.row(lead));
         lead.commit(rows, Vec::new(), CommitCallback::call(move |_| drop(deleting)));
-    }
-}
-
-/// Guard that counts bytes in `deleting_bytes` until their deletion commits or fails.
-struct EventDeletionGuard {
-    kept: Arc<EventRetention>,
-    bytes: u64,
-}
-
-impl EventDeletionGuard {
-    fn new(kept: &Arc<EventRetention>, bytes: u64) -> Self {
-        kept.deleting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Self { kept: Arc::clone(kept), bytes }
-    }
-}
-
-impl Drop for EventDeletionGuard {
-    /// Must take no lock: a stopped committer drops the guard immediately, while `delete` still holds the lock of
-    /// `numbers`.
-    fn drop(&mut self) {
-        self.kept.deleting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.kept.wake.notify_one();
     }
 }
 

@@ -3,7 +3,6 @@
 use twin_core::command::TwinCommand;
 use twin_core::history::HistoryEntry;
 use twin_core::ids::TwinId;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
@@ -50,12 +49,6 @@ impl DryRun<'_> {
     }
 
     fn trial_context(self) -> StepContext {
-        StepContext {
-            now: self.0.clock().wall(),
-            floor: Floor::new(0),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        }
+        StepContext::new(self.0.clock().wall(), Floor::new(0))
     }
 }

@@ -23,17 +23,10 @@ impl SiteProfiles<'_> {
     /// Returns all sites with their profiles, ordered by site id.
     pub fn all(self) -> Result<Vec<(SiteId, SiteProfile)>, Refusal> {
         let mut sites = Vec::new();
-        let mut after: Option<bytes::Bytes> = None;
-        loop {
-            let page = self.0.scan(Family::Site, &[], after.as_deref(), usize::MAX).map_err(unreadable)?;
-            for (key, _) in page.rows {
-                let id = site::decode(&key).map_err(unreadable)?;
-                sites.push((id.clone(), self.of(&id)?));
-                after = Some(key);
-            }
-            if !page.more {
-                return Ok(sites);
-            }
+        for row in self.0.rows(Family::Site, &[]) {
+            let id = site::decode(&row.map_err(unreadable)?.0).map_err(unreadable)?;
+            sites.push((id.clone(), self.of(&id)?));
         }
+        Ok(sites)
     }
 }

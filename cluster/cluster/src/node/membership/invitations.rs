@@ -12,7 +12,7 @@ use twin_storage::consensus::Raft;
 use super::changes::NodeChangeError;
 use super::participant::Membership;
 use crate::limits::{INVITATION_LIFE, INVITATIONS_MAX};
-use crate::refusals::newest;
+use crate::refusals::{newest, no_entropy};
 use crate::registry::directory::{CellDirectory, ClusterRow, InvitationRow};
 
 /// The prefix of a join token.
@@ -71,10 +71,7 @@ impl Membership {
         let now = self.clock.wall();
         let mut cluster = newest(&writing, self.may_invite(raft, replaces.as_deref(), now)).await?;
         let mut secret = [0; 32];
-        random.fill(&mut secret).map_err(|_| Refusal::Unavailable {
-            message: "the system random number generator failed".into(),
-            retry_after_ms: 1000,
-        })?;
+        random.fill(&mut secret).map_err(no_entropy)?;
         let until = now.plus(INVITATION_LIFE);
         cluster.invitations.push(InvitationRow { hash: hash(&secret), until, used_by: None, replaces });
         writing.commit(vec![CellDirectory::cluster_change(&cluster)]).await?;

@@ -90,18 +90,10 @@ impl OfflineCellCopy {
         mut visit: impl FnMut(Bytes, Bytes) -> Result<(), E>,
     ) -> Result<(), E> {
         let newer = self.newer.get(&family);
-        let mut after: Option<Bytes> = None;
-        loop {
-            let scan = self.reader.scan(family, &[], after.as_deref(), usize::MAX);
-            let scan = scan.map_err(|error| RecoveryError::from(LogTailError::from(error)))?;
-            after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
-            for (key, value) in scan.rows {
-                if family.is_backed_up(&key) && newer.is_none_or(|newer| !newer.contains_key(&key)) {
-                    visit(key, value)?;
-                }
-            }
-            if after.is_none() {
-                break;
+        for row in self.reader.rows(family, &[]) {
+            let (key, value) = row.map_err(|error| RecoveryError::from(LogTailError::from(error)))?;
+            if family.is_backed_up(&key) && newer.is_none_or(|newer| !newer.contains_key(&key)) {
+                visit(key, value)?;
             }
         }
 

@@ -15,7 +15,7 @@ use twin_storage::families::{Family, site_twin};
 
 use super::model::{CellLoad, CellReport, MovableSite};
 use crate::cell::CellHandle;
-use crate::limits::{MOVABLE_SITES_MAX, MOVE_PART_ROWS, SITE_SIZE_LIFE, SITE_SIZE_ROWS_MAX};
+use crate::limits::{MOVABLE_SITES_MAX, SITE_SIZE_LIFE, SITE_SIZE_ROWS_MAX};
 use crate::node::NodeHandle;
 use crate::node::membership::{SuccessorRequirement, voters_and_current};
 use crate::refusals::unreadable;
@@ -80,16 +80,7 @@ fn load_of(cell: &CellHandle) -> Result<Option<CellLoad>, Refusal> {
 }
 
 fn count_twins(cell: &CellHandle, site: &SiteId) -> Result<u64, Refusal> {
-    let mut twins = 0;
-    let mut after = None;
-    loop {
-        let page =
-            cell.directory.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), MOVE_PART_ROWS);
-        let mut page = page.map_err(|error| unreadable("twins", error))?;
-        twins += page.rows.len() as u64;
-        match page.rows.pop() {
-            Some((key, _)) if page.more => after = Some(key),
-            _ => return Ok(twins),
-        }
-    }
+    let prefix = site_twin::prefix(site);
+    let rows = cell.directory.reader().rows(Family::SiteTwin, &prefix);
+    rows.map(|row| row.map(|_| 1).map_err(|error| unreadable("twins", error))).sum()
 }

@@ -96,17 +96,10 @@ impl CellDirectory {
         prefix: &[u8],
         mut visit: impl FnMut(ClusterRowKind, &[u8]) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let mut after = None;
-        loop {
-            let scan = self.reader().scan(Family::Cluster, prefix, after.as_deref(), usize::MAX).map_err(unreadable)?;
-            for (key, value) in &scan.rows {
-                visit(cluster_family::decode(key).map_err(unreadable)?, value)?;
-            }
-            match scan.rows.into_iter().last() {
-                Some((key, _)) if scan.more => after = Some(key),
-                _ => return Ok(()),
-            }
-        }
+        self.reader().rows(Family::Cluster, prefix).try_for_each(|row| {
+            let (key, value) = row.map_err(unreadable)?;
+            visit(cluster_family::decode(&key).map_err(unreadable)?, &value)
+        })
     }
 
     /// Returns a retryable refusal if the site is or may be in another cell, or is still moving to this cell. `row` is

@@ -115,16 +115,12 @@ impl CellDirectory {
             return Ok(sites);
         }
         let mut sites = 0;
-        let mut after = None;
-        loop {
-            let scan = self.reader().scan(Family::Site, &[], after.as_deref(), usize::MAX).map_err(unreadable)?;
-            sites += scan.rows.len();
-            if !scan.more {
-                self.site_count.keep(lead, sites);
-                return Ok(sites);
-            }
-            after = scan.rows.into_iter().last().map(|(key, _)| key);
+        for row in self.reader().rows(Family::Site, &[]) {
+            row.map_err(unreadable)?;
+            sites += 1;
         }
+        self.site_count.keep(lead, sites);
+        Ok(sites)
     }
 }
 

@@ -35,7 +35,7 @@ use super::rows::ClusterRow;
 use super::site_tokens::{TokenCounts, text_hash};
 use super::views::TokenStore;
 use crate::limits::{SITE_TOKENS_MAX, TOKEN_KEYS_MAX, TOKENS_MAX};
-use crate::refusals::newest;
+use crate::refusals::{newest, no_entropy};
 use crate::rows::{decode, encode};
 
 pub use super::edit_tokens::EditTokenRow;
@@ -248,21 +248,12 @@ impl TokenStore<'_> {
     /// The tokens whose names begin with `prefix`, ordered by name.
     pub(super) fn tokens(self, prefix: &str) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
         let mut tokens = Vec::new();
-        let mut after = None;
-        loop {
-            let scan = self.directory.reader().scan(Family::Token, prefix.as_bytes(), after.as_deref(), usize::MAX);
-            let scan = scan.map_err(unreadable)?;
-            for (key, value) in &scan.rows {
-                tokens.push((
-                    token_family::decode(key).map_err(unreadable)?,
-                    decode("token", value).map_err(unreadable)?,
-                ));
-            }
-            match scan.rows.into_iter().last() {
-                Some((key, _)) if scan.more => after = Some(key),
-                _ => return Ok(tokens),
-            }
+        for row in self.directory.reader().rows(Family::Token, prefix.as_bytes()) {
+            let (key, value) = row.map_err(unreadable)?;
+            tokens
+                .push((token_family::decode(&key).map_err(unreadable)?, decode("token", &value).map_err(unreadable)?));
         }
+        Ok(tokens)
     }
 
     /// Authenticates a token's text against the local rows.
@@ -477,10 +468,7 @@ impl TokenStore<'_> {
 
 pub(super) fn secret(random: &dyn SecureRandom) -> Result<[u8; SECRET_BYTES], Refusal> {
     let mut bytes = [0; SECRET_BYTES];
-    random.fill(&mut bytes).map_err(|_| Refusal::Unavailable {
-        message: "the system random number generator failed".into(),
-        retry_after_ms: 1000,
-    })?;
+    random.fill(&mut bytes).map_err(no_entropy)?;
     Ok(bytes)
 }
 

@@ -19,6 +19,7 @@ use super::rows::{InvitationRow, SerialRow, sha256};
 use super::rules::{AcceptPlan, plan, violation};
 use super::waiting::WaitingBox;
 use crate::limits::{ACCEPTED_BOXES_PAGE, INVITATIONS_OF_BOXES_MAX};
+use crate::refusals::no_entropy;
 use crate::rows::{decode, encode, unreadable};
 
 /// A new invitation for boxes. The secret is shown once, and only its hash is stored.
@@ -87,10 +88,7 @@ impl Fleet {
         }
 
         let mut secret = [0; 32];
-        self.context.cell.node.options.random.fill(&mut secret).map_err(|_| Refusal::Unavailable {
-            message: "the system random number generator failed".to_owned(),
-            retry_after_ms: 1000,
-        })?;
+        self.context.cell.node.options.random.fill(&mut secret).map_err(no_entropy)?;
         let secret = hex(&secret);
 
         let expires_at = now.plus(life);

@@ -7,7 +7,6 @@
 //! a cell that lacks the code just waits for it.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -27,14 +26,6 @@ use crate::limits::CODE_PART_BYTES;
 /// A leader's cache of behaviour code. Each entry has the script's name, the hash and the code.
 #[derive(Default)]
 pub(super) struct CodeCache(Mutex<Vec<(String, String, Code)>>);
-
-/// The hash of the code, in hexadecimal.
-pub(super) fn sha256_text(code: &Code) -> String {
-    code.sha256().iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
 
 impl Leader {
     /// Reads a behaviour's code from this node's copy of the registry, or from the cache.
@@ -73,7 +64,7 @@ impl Leader {
         }
 
         if let Some(code) = code {
-            let sha256 = sha256_text(code);
+            let sha256 = hex::encode(code.sha256());
             // Commit the code in parts, since it may be larger than a log entry.
             for (number, part) in code.bytes().chunks(CODE_PART_BYTES).enumerate() {
                 let key = [RowType::CODE.prefix, sha256.as_bytes(), &[number as u8]].concat();
@@ -112,7 +103,7 @@ fn read_code(leader: &Leader, script: &str, sha256: &str) -> Result<Code, Refusa
         bytes.extend_from_slice(&keys::parse::<Bytes>(part)?);
         Ok(())
     })?;
-    Code::new(script, bytes.into()).ok().filter(|code| sha256_text(code) == sha256).ok_or_else(|| {
+    Code::new(script, bytes.into()).ok().filter(|code| hex::encode(code.sha256()) == sha256).ok_or_else(|| {
         let message = format!("the behaviour (user script) code {script} is not available on this node yet; retry");
         Refusal::Unavailable { message, retry_after_ms: 1000 }
     })

@@ -6,7 +6,6 @@ use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_runner::{Code, Failure, FailureKind, Language};
 
-use super::code::sha256_text;
 use crate::editing::{Draft, PutOutcome};
 use crate::feature::Automation;
 use crate::limits::RUNNER_RETRY_PAUSE;
@@ -83,7 +82,7 @@ fn describe(script: &str, code: &Code) -> [Value; 3] {
         Language::JavaScript => "javascript",
         Language::Wasm => "wasm",
     };
-    [script.into(), language.into(), sha256_text(code).as_str().into()]
+    [script.into(), language.into(), hex::encode(code.sha256()).as_str().into()]
 }
 
 pub(super) fn refusal_of(failure: Failure) -> Refusal {

@@ -1,5 +1,6 @@
 //! The actor that submits turns to one runner, and the suspension of code that repeatedly exceeds its limits.
 
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -16,17 +17,9 @@ use crate::limits::{OVERRUN_WINDOW, OVERRUNS_MAX, ROUND_TWINS_MAX, ROUNDS_IN_FLI
 /// Runs concurrent rounds on one runner. Never returns. While one round holds the runner, the other rounds read their
 /// items or wait for their commits.
 pub(crate) async fn run(leader: &Leader, runner: usize) {
-    let _calls = EndOfCalls(leader);
+    // Dropping the waiting calls when the leadership ends tells their callers that the outcome is unknown.
+    let _calls = DropGuard::new((), |()| leader.runtime.behaviours.calls.clear());
     join_all((0..ROUNDS_IN_FLIGHT).map(|_| run_rounds(leader, runner))).await;
-}
-
-/// Drops the waiting calls when the leadership ends, which tells their callers that the outcome is unknown.
-struct EndOfCalls<'a>(&'a Leader);
-
-impl Drop for EndOfCalls<'_> {
-    fn drop(&mut self) {
-        self.0.runtime.behaviours.calls.clear();
-    }
 }
 
 #[boxed_future]

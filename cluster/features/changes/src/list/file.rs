@@ -246,15 +246,8 @@ impl Changes {
 
     /// The ids of all sites, which are the keys of their rows in the registry. Does blocking I/O.
     fn site_ids(&self) -> Result<BTreeSet<Bytes>, Refusal> {
-        let mut ids = BTreeSet::<Bytes>::new();
-        loop {
-            let page = self.cell.reader().scan(Family::Site, &[], ids.last().map(|id| &id[..]), usize::MAX);
-            let page = page.map_err(|error| unreadable("sites", error))?;
-            ids.extend(page.rows.into_iter().map(|(key, _)| key));
-            if !page.more {
-                return Ok(ids);
-            }
-        }
+        let rows = self.cell.reader().rows(Family::Site, &[]);
+        rows.map(|row| Ok(row.map_err(|error| unreadable("sites", error))?.0)).collect()
     }
 
     /// Handles [`change_task::Inspect`]: locates the twins, and collects the values that they hold in `fields`.

@@ -12,7 +12,7 @@ use twin_cluster_harness::nodes::{Member, Three, peers};
 use twin_cluster_harness::world::World;
 use twin_content::limits::{DELETED_AFTER_SCANS, HIDDEN_AFTER_SCANS, SCAN_INTERVAL};
 use twin_content::{CONTENT_FOLDER, ContentError, Contents};
-use twin_core::command::{Precondition, TwinCommand};
+use twin_core::command::TwinCommand;
 use twin_core::content::{CHUNK_BYTES, ContentId};
 use twin_core::value::{Members, Value};
 use twin_testkit::{until, wait_for};
@@ -81,8 +81,7 @@ async fn only_unreferenced_unsigned_and_unused_content_is_hidden_and_then_collec
     let (again, unused) = (put("again").await, put("unused").await);
     let desired =
         Value::Object(Members::from([("url".into(), Value::from(format!("http://lan/content/{named}/a").as_str()))]));
-    let command =
-        TwinCommand::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
+    let command = TwinCommand::put(None, Value::empty_object(), desired);
     world.call("screen", &command).await.unwrap();
     contents.set_signature(signed, Bytes::from("signature")).await.unwrap();
     assert_eq!(contents.delete(named).await, Err(ContentError::InUse(named)));

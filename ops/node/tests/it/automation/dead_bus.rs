@@ -58,14 +58,7 @@ async fn a_dead_bus_gets_its_alarm_after_a_site_move_a_restore_and_a_renaming() 
     let from = folder.path().join("all.twinbackup");
     let data_dir = folder.path().join("restored");
     std::fs::write(&from, backup).unwrap();
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let clock = Arc::new(AheadClock::default());
     let node = start_node(NodeOptions { clock: clock.clone(), ..NodeOptions::local(data_dir) }).await;

@@ -111,14 +111,7 @@ async fn restored_series_keeps_its_points_although_the_backup_is_older_than_keep
     let data_dir = folder.path().join("restored");
     std::fs::write(&from, store.client.send("POST", "backup", &[], None).expect(200).body).unwrap();
     store.world.node.shutdown().await;
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
 
     // By the time the restored node starts, the backup is older than `keep`.

@@ -123,14 +123,7 @@ async fn secrets_are_shown_once_and_a_restored_sink_is_paused_with_its_queue() {
     let folder = tempfile::tempdir().unwrap();
     let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
     std::fs::write(&from, whole).unwrap();
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let node = start_node(allowing(receiver.addr, NodeOptions::local(data_dir))).await;
     let client = client_of(&node);

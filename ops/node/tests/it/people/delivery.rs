@@ -163,14 +163,7 @@ async fn a_mute_outlasts_a_restore_and_ends_with_its_twin() {
     let from = folder.path().join("backup");
     std::fs::write(&from, admin.send("POST", "backup", &[], None).expect(200).body).unwrap();
     let data_dir = folder.path().join("restored");
-    let options = RestoreOptions {
-        from,
-        data_dir: data_dir.clone(),
-        lineage: None,
-        hold: false,
-        key: None,
-        encrypt_state: false,
-    };
+    let options = RestoreOptions::new(from, &data_dir);
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let restored = start_node(NodeOptions { clock, ..NodeOptions::local(data_dir) }).await;
     assert_eq!([count(&admin), count(&client_of(&restored))], [1, 1]);

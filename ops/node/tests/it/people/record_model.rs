@@ -147,14 +147,7 @@ impl Run {
         let from = dir.path().join("backup");
         let data_dir = dir.path().join("data");
         std::fs::write(&from, backup).unwrap();
-        let options = RestoreOptions {
-            from,
-            data_dir: data_dir.clone(),
-            lineage: None,
-            hold: false,
-            key: None,
-            encrypt_state: false,
-        };
+        let options = RestoreOptions::new(from, &data_dir);
         tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
         let node = start_node(NodeOptions { clock: self.clock.clone(), ..NodeOptions::local(data_dir) }).await;
         std::mem::replace(&mut self.world, TempNode { dir, node }).node.shutdown().await;

@@ -4,7 +4,6 @@
 //! [arrival](twin_cluster::arrival) mark until the old cell's stream has passed the event id recorded in the mark. That
 //! id is older than the mark, so two streams cannot deadlock.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -134,7 +133,7 @@ impl MergedEventStream {
 }
 
 impl Stream for MergedEventStream {
-    type Item = Result<Bytes, Infallible>;
+    type Item = Result<Bytes, !>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let merged = self.get_mut();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::access as api;
@@ -16,7 +16,7 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::TOKEN_LIFE_MAX;
 use crate::openapi::idempotency::CREDENTIAL_KEYS;
-use crate::request::document::{json, render, time};
+use crate::request::document::{created_secret, json, render, time};
 use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::token_name;
@@ -211,10 +211,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     let mut body = new_token_body(made);
     body.about.read_sites = reach.sites().map(|sites| sites.iter().map(ToString::to_string).collect());
-    Ok(HttpResponse::build(StatusCode::CREATED)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        .content_type(crate::request::body::JSON)
-        .body(render(&body)?))
+    Ok(created_secret(render(&body)?))
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

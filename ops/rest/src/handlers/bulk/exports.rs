@@ -24,7 +24,6 @@ use twin_query_engine::{ExportCursor, ExportPage, ExportQuery};
 use twin_storage::StorageFailure;
 use utoipa::ToSchema;
 
-use super::batch::streamed;
 use crate::declaration::routes;
 use crate::handlers::monitoring::health::storage_failed;
 use crate::handlers::twins::history::EntryBody;
@@ -35,6 +34,7 @@ use crate::limits::{
 };
 use crate::metrics::BatchMetrics;
 use crate::request::body::NDJSON;
+use crate::request::document::streamed;
 use crate::request::problem::{HttpProblem, ItemProblem};
 use crate::request::query::QueryParameters;
 use crate::request::segments::parse_site;
@@ -170,7 +170,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         drop(permit);
     });
 
-    let answer = streamed(chunks);
+    let answer = streamed(NDJSON, chunks);
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 

@@ -1,11 +1,10 @@
 //! `/api/v1/backup`: streams a backup of the cluster, and reports the time of the last backup.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use ring::rand::SecureRandom;
@@ -177,16 +176,7 @@ pub(crate) async fn respond(
 /// Builds the response that streams a backup.
 pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
     request.conn_data::<AnonymousConnection>().inspect(|client| client.takes_backup());
-    let stream = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
-        let chunk = chunks.recv().await?;
-        Some((Ok::<_, Infallible>(chunk), chunks))
-    });
-    HttpResponse::Ok()
-        .content_type(MEDIA_TYPE)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        // Stop proxies such as nginx from buffering the backup.
-        .insert_header(("X-Accel-Buffering", "no"))
-        .streaming(stream)
+    crate::request::document::streamed(MEDIA_TYPE, chunks)
 }
 
 pub(crate) fn refused(error: BackupError) -> HttpProblem {

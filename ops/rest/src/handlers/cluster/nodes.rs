@@ -1,6 +1,6 @@
 //! `/api/v1/nodes`: lists the nodes, and manages their membership and leadership.
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::cluster as api;
@@ -11,7 +11,7 @@ use twin_cluster::{Departure, GatewaysSummary, GroupView, NodeView};
 use crate::RestState;
 use crate::declaration::routes;
 use crate::request::body::bodiless;
-use crate::request::document::{json, render, time};
+use crate::request::document::{created_secret, json, render, time};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::node_name;
@@ -183,10 +183,7 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let api::NodeInvitation { replace } = read_body(&request, payload).await?;
     let (token, until) = rest.cluster.registry()?.invite_node(rest.certificates.ca_pem(), replace).await?;
     let body = api::JoinToken { token: token.to_text(), expires_at: time(until) };
-    Ok(HttpResponse::build(StatusCode::CREATED)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        .content_type(crate::request::body::JSON)
-        .body(render(&body)?))
+    Ok(created_secret(render(&body)?))
 }
 
 async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use base64::Engine as _;
@@ -26,11 +26,11 @@ use crate::declaration::routes;
 use crate::handlers::access::tokens::new_token_body;
 use crate::handlers::people::sign_in::start_session;
 use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
-use crate::request::body::{JSON, bodiless};
-use crate::request::document::render;
+use crate::request::body::bodiless;
+use crate::request::document::{created_secret, render};
 use crate::request::problem::HttpProblem;
 use crate::request::typed::read_body;
-use crate::routing::auth::admitted;
+use crate::routing::auth::{admitted, record_event};
 use crate::routing::guard::unaudited;
 
 routes! {
@@ -107,25 +107,22 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let code = rest.codes.issue(admin, rest.clock.monotonic());
     let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
     let body = api::ConsoleCode { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
-    Ok(secret(&render(&body)?))
+    Ok(created_secret(render(&body)?))
 }
 
 /// `POST /console/token`: exchanges a code for a token. Needs no authentication.
 async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let api::CodeExchange { code } = &read_body(&request, payload).await?;
+    let api::CodeExchange { code } = read_body(&request, payload).await?;
+    let code = code.as_deref().unwrap_or_default();
 
     // Only a person's sign-in code contains a dot; a code that was issued for an admin token never does.
     if code.contains('.') {
-        return Ok(secret(&render(&Box::pin(start_session(&request, &rest, code)).await?)?));
+        return Ok(created_secret(render(&Box::pin(start_session(&request, &rest, code)).await?)?));
     }
 
     let from = request.peer_addr();
     let Some(admin) = rest.codes.take(code, rest.clock.monotonic()) else {
-        let from = from.map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
-        rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
-            record.from = Some(from);
-            record.target = Some("POST /console/token".to_owned());
-        });
+        record_event(&rest, &request, SecurityEventKind::TokenRefused, |_| {});
         let detail = "the sign-in link was already used, is older than a minute, or was issued before a failover: request a new link";
         return Err(HttpProblem::new(StatusCode::UNAUTHORIZED, "code-over", detail));
     };
@@ -141,12 +138,5 @@ async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     // The code is already consumed, so a failed audit write is ignored. The audit log counts and logs lost lines.
     let _counted = rest.audit.write(record).await;
 
-    Ok(secret(&render(&new_token_body(made?))?))
-}
-
-fn secret(body: &[u8]) -> HttpResponse {
-    HttpResponse::build(StatusCode::CREATED)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        .content_type(JSON)
-        .body(body.to_vec())
+    Ok(created_secret(render(&new_token_body(made?))?))
 }

@@ -20,6 +20,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::{QueryParameters, parameters};
 use crate::request::segments::percent_encode;
 use crate::request::typed::read_body;
+use crate::routing::auth::record_event;
 use crate::routing::console_session::{cookie, cookies};
 use crate::routing::guard::unaudited;
 
@@ -138,12 +139,7 @@ fn failed(request: &HttpRequest, rest: &RestState, settings: &SignIn, error: &Si
 }
 
 pub(crate) fn record_refusal(request: &HttpRequest, rest: &RestState, why: String) {
-    let from = request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
-    rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
-        record.from = Some(from);
-        record.target = Some(format!("{} {}", request.method(), request.path()));
-        record.detail = Some(why);
-    });
+    record_event(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why));
 }
 
 async fn link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

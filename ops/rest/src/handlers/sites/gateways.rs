@@ -3,7 +3,7 @@
 use std::time::Duration;
 use twin_core::ids::GatewayName;
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::sites as api;
@@ -21,8 +21,8 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
 use crate::openapi::idempotency::CREDENTIAL_KEYS;
-use crate::request::body::{AcceptedContentType, JSON, read_json};
-use crate::request::document::json;
+use crate::request::body::{AcceptedContentType, read_json};
+use crate::request::document::{created_secret, json};
 use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -191,10 +191,7 @@ fn credentials_response(rest: &RestState, made: NewGateway) -> Result<HttpRespon
         }
         None => CredentialsFile::of_certificate(site, name, product_key, ca, server_name).to_json(),
     };
-    Ok(HttpResponse::build(StatusCode::CREATED)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        .content_type(JSON)
-        .body(file))
+    Ok(created_secret(file.into()))
 }
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

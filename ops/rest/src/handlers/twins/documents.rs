@@ -7,10 +7,9 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::MissingCell;
 use twin_cluster::TwinQuery;
-use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
-use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::ViewAudience;
@@ -299,15 +298,7 @@ pub(crate) async fn patch_with(
     let written = as_patch(without_reserved(body.value));
     let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
     let mut given = members(value, &["tags", "desired"], "a twin patch")?;
-    let mut change = |name: &str| {
-        given.remove(name).map(|value| SectionChange {
-            at: Path::root(),
-            // In a merge patch, null means removal. Removing a section leaves it empty.
-            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(value) },
-        })
-    };
-    let tags = change("tags");
-    let desired = change("desired");
+    let [tags, desired] = ["tags", "desired"].map(|name| given.remove(name).map(SectionChange::merge_patch));
     let command = TwinCommand::Steer { tags, desired, precondition };
     Ok(tell_ignored(steer(rest, &twin, command, body.bytes, how).await?, &ignored))
 }

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::twins as api;
-use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::grain::{TransactionOutcome, TransactionRefusal};
 use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
@@ -132,14 +132,8 @@ fn patch(id: &str, value: Value) -> Result<(TwinId, TwinCommand), HttpProblem> {
         Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch must be a string (an etag)")),
     };
     let precondition = precondition.map_err(|problem| problem.at(format!("{place}/ifMatch")))?;
-    let mut change = |name: &str| {
-        given.remove(name).map(|value| SectionChange {
-            at: Path::root(),
-            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
-        })
-    };
-    let tags = change("tags");
-    let desired = change("desired");
+    let [tags, desired] =
+        ["tags", "desired"].map(|name| given.remove(name).map(without_reserved).map(SectionChange::merge_patch));
     Ok((twin, TwinCommand::SteerBriefly { tags, desired, precondition }))
 }
 

@@ -13,7 +13,6 @@
 //! sites has left the cell in the meantime.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -169,7 +168,7 @@ struct ReplayState {
 }
 
 impl EventObserver {
-    fn chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    fn chunks(self) -> impl Stream<Item = Result<Bytes, !>> {
         futures_util::stream::unfold(self, async |mut observer| {
             let chunk = observer.next_chunk().await?;
             Some((Ok(chunk.into()), observer))

@@ -33,6 +33,6 @@ pub(crate) use cell::{
 };
 pub(crate) use heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};
+pub(crate) use nodes::RoutedCell;
 pub use nodes::{ActiveNode, ClusterRouting, NodeRouting, SingleNodeRouting};
-pub(crate) use nodes::{AllCellsRouting, RemoteCellRouting};
 pub(crate) use send::{forward, forward_to_named};

@@ -64,15 +64,41 @@ fn active(role: &NodeRole) -> ActiveNode {
 }
 
 /// The routing of a node in a cluster, which uses the cell's Raft role and the links between nodes.
-pub struct ClusterRouting(pub CellHandle);
+pub struct ClusterRouting(pub(crate) CellHandle, pub(crate) RoutedCell);
+
+/// The cell that a request is for.
+pub(crate) enum RoutedCell {
+    /// The handle's cell.
+    Own,
+    /// A cell that this node does not replicate.
+    Remote(CellId),
+    /// All cells: the receiving node merges their responses itself.
+    All,
+}
+
+impl ClusterRouting {
+    /// Routes to the leader of `cell`.
+    pub fn new(cell: CellHandle) -> Self {
+        Self(cell, RoutedCell::Own)
+    }
+}
 
 impl NodeRouting for ClusterRouting {
     fn active(&self) -> ActiveNode {
-        self.0.with_role(active)
+        match self.1 {
+            RoutedCell::Own => self.0.with_role(active),
+            RoutedCell::Remote(cell) => match active(&self.0.node().role_in(cell)) {
+                // This node became the cell's leader after the request was routed. The request's state has no handle of
+                // the cell, so the client must retry.
+                ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
+                active => active,
+            },
+            RoutedCell::All => ActiveNode::Here,
+        }
     }
 
     fn staleness(&self) -> Option<Duration> {
-        self.0.staleness()
+        matches!(self.1, RoutedCell::Own).then(|| self.0.staleness())?
     }
 
     fn all(&self) -> Vec<ClusterMember> {
@@ -88,63 +114,6 @@ impl NodeRouting for ClusterRouting {
         let cluster = self.0.clone();
         let to = to.clone();
         Box::pin(async move { cluster.open_rest(&to, client, is_download).await })
-    }
-}
-
-/// The routing for a cell that this node does not replicate.
-pub(crate) struct RemoteCellRouting(pub(crate) CellHandle, pub(crate) CellId);
-
-impl NodeRouting for RemoteCellRouting {
-    fn active(&self) -> ActiveNode {
-        match active(&self.0.node().role_in(self.1)) {
-            // This node became the cell's leader after the request was routed. The request's state has no handle of the
-            // cell, so the client must retry.
-            ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
-            active => active,
-        }
-    }
-
-    fn staleness(&self) -> Option<Duration> {
-        None
-    }
-
-    fn all(&self) -> Vec<ClusterMember> {
-        self.0.node().other_nodes()
-    }
-
-    fn open(
-        &self,
-        to: &ClusterMember,
-        client: Option<SocketAddr>,
-        is_download: bool,
-    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        ClusterRouting(self.0.clone()).open(to, client, is_download)
-    }
-}
-
-/// The routing for a request to all cells: the receiving node merges their responses itself.
-pub(crate) struct AllCellsRouting(pub(crate) CellHandle);
-
-impl NodeRouting for AllCellsRouting {
-    fn active(&self) -> ActiveNode {
-        ActiveNode::Here
-    }
-
-    fn staleness(&self) -> Option<Duration> {
-        None
-    }
-
-    fn all(&self) -> Vec<ClusterMember> {
-        self.0.node().other_nodes()
-    }
-
-    fn open(
-        &self,
-        to: &ClusterMember,
-        client: Option<SocketAddr>,
-        is_download: bool,
-    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        ClusterRouting(self.0.clone()).open(to, client, is_download)
     }
 }
 

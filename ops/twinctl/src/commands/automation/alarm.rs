@@ -43,7 +43,7 @@ pub(in crate::commands) fn run(
     let path = ApiPath::new(collection).segment(&owner)?.segment("alarms")?.segment(&name)?.segment(action)?;
     let request = Request::new(Method::POST, path.query_if("source", source.as_deref()));
     let response = client.ask(match note {
-        Some(note) => request.json_of(&twin_api::automation::NoteInput { note: Some(note.to_owned()) }),
+        Some(note) => request.json_of(&twin_api::automation::NoteInput { note: Some(note.clone()) }),
         None => request,
     })?;
 

@@ -269,9 +269,9 @@ impl Chain {
             };
 
             let body = json!(BoxAcceptance {
-                serial: serial.to_string(),
+                serial: serial.clone(),
                 site: row.site.clone(),
-                name: name.to_string(),
+                name: name.clone(),
                 key: None,
                 replace: Some(conflict.is_some())
             });

@@ -81,7 +81,7 @@ async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     let (peer, wire) = (lost.peer.to_string(), lost.wire.to_string());
     let args = ["--node-name", &lost.name, "--peer", &peer, "--advertise-peer", &wire];
     let restored = Twind::start_with(&to, &args);
-    assert_eq!(restored.request("GET", "twins/sign", None).0, 404);
+    restored.expect(404, "GET", "twins/sign", None);
     assert_eq!(put(&restored, "of another time"), 201);
     reporting.wait_for_progress();
     let nodes = |node: &Twind| answer(node, "GET", "nodes", None).1;
@@ -109,9 +109,9 @@ fn nodes_joining_a_restored_node_replicate_all_its_data() {
     let folder = tempfile::tempdir().unwrap();
     let [old, file, restored] = ["old", "old.backup", "restored"].map(|name| folder.path().join(name));
     let node = Twind::start(&old);
-    assert_eq!(node.request("PUT", "sites/shop", Some(json!({"enrolment": "open"}))).0, 201);
+    node.expect(201, "PUT", "sites/shop", Some(json!({"enrolment": "open"})));
     let sign = json!({"site": "shop", "tags": {"aisle": 7}, "desired": {"text": "open"}});
-    assert_eq!(node.request("PUT", "twins/sign", Some(sign)).0, 201);
+    node.expect(201, "PUT", "twins/sign", Some(sign));
     back_up(&node, &file);
     node.kill();
     restore(&file, &restored, &[]).unwrap();

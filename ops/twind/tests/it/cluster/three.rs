@@ -48,8 +48,7 @@ pub fn invitation_of(first: &Twind, folder: &Path) -> (String, String) {
     let nodes = || first.request("GET", "nodes", None).1;
     let nodes = wait_for("the node's peer address is known", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
     let token = folder.join("join.token");
-    let (status, made) = first.request("POST", "nodes:invite", Some(json!({})));
-    assert_eq!(status, 201, "{made}");
+    let made = first.expect(201, "POST", "nodes:invite", Some(json!({})));
     std::fs::write(&token, made["token"].as_str().unwrap()).unwrap();
     (nodes["nodes"][0]["peer"].as_str().unwrap().to_owned(), token.to_str().unwrap().to_owned())
 }

@@ -35,7 +35,7 @@ fn hide(browser: &Browser, is_hidden: bool) {
 /// in, and must not be on either screen yet.
 pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     let set = |name: &str| {
-        assert_eq!(node.request("PATCH", "twins/label-kassel", Some(json!({ "desired": { name: 1 } }))).0, 200);
+        node.expect(200, "PATCH", "twins/label-kassel", Some(json!({ "desired": { name: 1 } })));
     };
     let device = "api/v1/twins/label-kassel/events";
     browser.run(WATCH_STREAMS);

@@ -11,8 +11,7 @@ use crate::process::Twind;
 #[test]
 fn a_query_without_a_response_runs_again_only_after_a_reload() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     sign_in_by_link(&browser, &node, &node.token);
     browser.run(
         "const { fetch } = window;
@@ -33,11 +32,10 @@ fn a_query_without_a_response_runs_again_only_after_a_reload() {
 #[test]
 fn stores_are_not_called_healthy_while_their_readings_are_unknown_and_scans_do_not_pile_up() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     let template = json!({"id": "meter-*", "properties": {"level": {"max": 8}}});
-    assert_eq!(node.request("PUT", "templates/meter", Some(template)).0, 201);
-    assert_eq!(node.request("PUT", "twins/lamp", Some(json!({}))).0, 201);
+    node.expect(201, "PUT", "templates/meter", Some(template));
+    node.expect(201, "PUT", "twins/lamp", Some(json!({})));
     sign_in_by_link(&browser, &node, &node.token);
     browser.shows("The store is healthy");
 

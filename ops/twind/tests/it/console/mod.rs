@@ -209,9 +209,8 @@ fn cells_are_shown_with_their_stores_and_restart_impact() {
 #[test]
 fn sign_in_link_works_once_and_read_only_user_sees_no_forms() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(&dir.path().join("data"));
-    assert_eq!(node.request("PUT", "twins/lamp", Some(json!({ "desired": { "price": 1 } }))).0, 201);
+    let node = Twind::temporary();
+    node.expect(201, "PUT", "twins/lamp", Some(json!({ "desired": { "price": 1 } })));
     let (_, desk) = node.request("POST", "tokens", Some(json!({ "name": "desk", "scope": "read" })));
 
     let link = sign_in_by_link(&browser, &node, desk["token"].as_str().unwrap());
@@ -233,12 +232,11 @@ fn sign_in_link_works_once_and_read_only_user_sees_no_forms() {
 #[test]
 fn site_token_link_shows_only_its_store_with_live_updates() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(&dir.path().join("data"));
+    let node = Twind::temporary();
     for site in ["kassel", "lyon"] {
-        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("sites/{site}"), Some(json!({})));
         let label = json!({ "site": site, "tags": { "kind": "label" } });
-        assert_eq!(node.request("PUT", &format!("twins/label-{site}"), Some(label)).0, 201);
+        node.expect(201, "PUT", &format!("twins/label-{site}"), Some(label));
     }
     let manager = json!({ "name": "manager", "scope": "steer", "site": "kassel" });
     let token = node.request("POST", "tokens", Some(manager)).1["token"].take();
@@ -268,10 +266,9 @@ fn site_token_link_shows_only_its_store_with_live_updates() {
 #[test]
 fn fleet_change_is_started_watched_and_reverted() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(&dir.path().join("data"));
+    let node = Twind::temporary();
     let lamp = json!({ "tags": { "kind": "lamp" }, "desired": { "level": 1 } });
-    assert_eq!(node.request("PUT", "twins/lamp", Some(lamp)).0, 201);
+    node.expect(201, "PUT", "twins/lamp", Some(lamp));
     let level = || node.request("GET", "twins/lamp/desired/level", None).1;
 
     browser.open(node.ready["http"].as_str().unwrap());

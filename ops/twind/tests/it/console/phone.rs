@@ -159,7 +159,7 @@ fn area_manager_sees_worst_first_in_stable_rows_and_sets_limit_in_fahrenheit() {
     let places =
         || browser.run("return [...document.querySelectorAll('.lines a')].map(one => [one.hash, one.offsetTop])");
     let before = places();
-    assert_eq!(chain.node.request("POST", "twins/en-freezer-1/alarms/warm/acknowledge", Some(json!({}))).0, 200);
+    chain.node.expect(200, "POST", "twins/en-freezer-1/alarms/warm/acknowledge", Some(json!({})));
     browser.shows("Acknowledged by admin");
     assert_eq!(places(), before);
     chain.report("en-freezer-1", &json!(-20));
@@ -189,7 +189,7 @@ fn area_manager_sees_worst_first_in_stable_rows_and_sets_limit_in_fahrenheit() {
         |limit| *limit == -17.78,
     );
 
-    assert_eq!(chain.node.request("PATCH", "twins/en-freezer-1", Some(json!({"desired": {"setpoint": -20}}))).0, 200);
+    chain.node.expect(200, "PATCH", "twins/en-freezer-1", Some(json!({"desired": {"setpoint": -20}})));
     go("store/en?kind=*", "Columns");
     browser.run("document.getElementById('column/desired.setpoint').click()");
     browser.shows("-4.0\u{a0}°F Change");

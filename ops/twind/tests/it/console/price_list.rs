@@ -14,7 +14,7 @@ fn spreadsheet_price_list_is_parsed_and_preview_shows_its_errors() {
     let node = Twind::start(&dir.path().join("data"));
     for (twin, sku) in [("milk", "0471"), ("bread", "815")] {
         let label = json!({ "tags": { "sku": sku }, "desired": { "price": 1 } });
-        assert_eq!(node.request("PUT", &format!("twins/{twin}"), Some(label)).0, 201);
+        node.expect(201, "PUT", &format!("twins/{twin}"), Some(label));
     }
     let desired = |twin: &str, name: &str| node.request("GET", &format!("twins/{twin}/desired/{name}"), None).1;
     sign_in_by_link(&browser, &node, std::fs::read_to_string(dir.path().join("data/admin.token")).unwrap().trim());

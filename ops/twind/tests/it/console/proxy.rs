@@ -66,7 +66,7 @@ fn the_console_works_under_a_sub_path_over_plain_http_beside_a_sign_on_cookie_an
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
     let node = Twind::start(&dir.path().join("data"));
     let Some(_nginx) = start_nginx(dir.path(), port, node.ready["http"].as_str().unwrap()) else { return };
-    assert_eq!(node.request("PUT", "twins/label", Some(json!({ "desired": { "price": 1.99 } }))).0, 201);
+    node.expect(201, "PUT", "twins/label", Some(json!({ "desired": { "price": 1.99 } })));
 
     browser.open(&format!("http://{PLAIN_HOST}:{port}/login"));
     browser.open(&format!("http://clerk:secret@{PLAIN_HOST}:{port}/twins/console/style.css"));

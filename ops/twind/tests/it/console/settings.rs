@@ -27,8 +27,7 @@ fn call(browser: &Browser, script: &str) -> Value {
 #[test]
 fn form_creates_a_watch_and_an_edit_keeps_the_rest_of_its_template() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     let stored = || node.request("GET", "templates/fridge", None).1;
     open_settings(&browser, &node);
 
@@ -69,8 +68,7 @@ fn form_creates_a_watch_and_an_edit_keeps_the_rest_of_its_template() {
 #[test]
 fn sentences_state_what_the_node_does() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     open_settings(&browser, &node);
     let templates = json!([
         {"id": "walk-in-*", "tags": {"kind": "fridge"}, "title": "Walk-ins", "properties": {"door": {"labels": {"1": "open"}}}},
@@ -107,7 +105,7 @@ fn sentence_hides_nothing_and_a_folders_definition_warns_of_the_next_apply() {
     let applied = apply.arg(dir.path().join("data/admin.token")).arg(&folder).output().unwrap();
     assert!(applied.status.success(), "{applied:?}");
     let either = "properties.reported.battery < 15 OR tags.recalled = true";
-    assert_eq!(node.request("PUT", "rules/zz", Some(json!({"when": either, "alarm": {}}))).0, 201);
+    node.expect(201, "PUT", "rules/zz", Some(json!({"when": either, "alarm": {}})));
     open_settings(&browser, &node);
 
     browser.shows("if temperature is above 8.25, open a");
@@ -120,7 +118,7 @@ fn sentence_hides_nothing_and_a_folders_definition_warns_of_the_next_apply() {
 
     // Another user's new definition appears above the form, and the form keeps its input.
     browser.replace("definition", "half");
-    assert_eq!(node.request("PUT", "rules/added", Some(json!({"when": either, "alarm": {}}))).0, 201);
+    node.expect(201, "PUT", "rules/added", Some(json!({"when": either, "alarm": {}})));
     browser.shows("3 definitions");
     assert_eq!(browser.run("return document.getElementById('definition').value"), "half");
 }
@@ -128,8 +126,7 @@ fn sentence_hides_nothing_and_a_folders_definition_warns_of_the_next_apply() {
 #[test]
 fn audit_log_has_words_for_every_route_that_writes() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     open_settings(&browser, &node);
 
     let entries = json!([
@@ -154,8 +151,7 @@ fn audit_log_has_words_for_every_route_that_writes() {
 #[test]
 fn charts_tick_at_round_values_and_whole_local_hours() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
+    let node = Twind::temporary();
     open_settings(&browser, &node);
 
     let values =

@@ -16,7 +16,7 @@ fn fridge_shows_its_unit_and_the_limit_entered_in_rule_form() {
     let temperature = json!({"title": MARKUP, "unit": "°C", "decimals": 1, "max": 8, "list": true});
     let template = json!({"id": "fridge-*", "title": "Fridges", "properties": {"temperature": temperature}});
     fridge.node.client().put_definition(DefinitionKind::Template, "fridge", &template).unwrap();
-    assert_eq!(fridge.node.request("PATCH", "twins/fridge-3", Some(json!({"tags": {"kind": "fridge"}}))).0, 200);
+    fridge.node.expect(200, "PATCH", "twins/fridge-3", Some(json!({"tags": {"kind": "fridge"}})));
     browser.open(&format!("{}/#/rules", fridge.node.ready["http"].as_str().unwrap()));
     browser.sign_in(&fridge.node.token);
     browser.press("New rule");
@@ -58,7 +58,7 @@ fn a_price_jump_is_confirmed_a_lists_columns_are_remembered_and_a_firmware_is_ro
     browser.is_accessible();
 
     let label = json!({"tags": {"model": "esl"}, "desired": {"price": 1.19}});
-    assert_eq!(node.request("PUT", "twins/milk", Some(label)).0, 201);
+    node.expect(201, "PUT", "twins/milk", Some(label));
     let desired = |name: &str| node.request("GET", &format!("twins/milk/desired/{name}"), None).1;
     browser.run("location.hash = '#/device/milk'");
     browser.enter_value("price of milk", "129");

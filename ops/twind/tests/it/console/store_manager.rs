@@ -15,10 +15,9 @@ const CATCH_DOWNLOAD: &str =
 #[test]
 fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     let Some(browser) = Browser::start() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(&dir.path().join("data"));
+    let node = Twind::temporary();
     for site in ["kassel", "lyon"] {
-        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        node.expect(201, "PUT", &format!("sites/{site}"), Some(json!({})));
     }
     for (id, site, title, price) in [
         ("a", "kassel", "Milk; whole", 2),
@@ -27,7 +26,7 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
         ("d", "lyon", "Milk", 1),
     ] {
         let twin = json!({ "site": site, "tags": { "title": title }, "desired": { "price": price, "code": "007" } });
-        assert_eq!(node.request("PUT", &format!("twins/{id}"), Some(twin)).0, 201);
+        node.expect(201, "PUT", &format!("twins/{id}"), Some(twin));
     }
     let token =
         node.request("POST", "tokens", Some(json!({ "name": "manager", "scope": "steer", "site": "kassel" }))).1;
@@ -51,7 +50,7 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     // simulate another user.
     wait_for("the list has reloaded", || browser.text(), |text| !text.contains("Was 2"));
     let set_price = |price: f64| {
-        assert_eq!(node.request("PATCH", "twins/a", Some(json!({ "desired": { "price": price } }))).0, 200);
+        node.expect(200, "PATCH", "twins/a", Some(json!({ "desired": { "price": price } })));
     };
     set_price(3.5);
     browser.enter_value("price of a", "4");
@@ -106,7 +105,7 @@ fn a_store_whose_mqtt_devices_are_all_offline_is_not_healthy() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let title = json!({ "title": "Kassel\u{202e} \u{5d0}" });
-    assert_eq!(node.twind.request("PUT", "sites/default", Some(title)).0, 200);
+    node.twind.expect(200, "PUT", "sites/default", Some(title));
     let lamp = Client::signed_in(&node, "lamp", &node.register("lamp"), true);
     browser.open(&format!("{}/#/store/default", node.twind.ready["http"].as_str().unwrap()));
     browser.sign_in(&node.twind.token);

@@ -148,7 +148,7 @@ async fn gateway_and_aws_client_share_a_twin() {
     let (gateway, shelf) = (Gateway::open(options).unwrap(), TwinId::new("shelf").unwrap());
     gateway.report(&shelf, &json!({ "n": 1 })).await.unwrap().acked().await.unwrap();
     let body = json!({ "id": "shelf", "certificate": app.pem });
-    assert_eq!(node.twind.request("POST", "sites/s/aws-things", Some(body)).0, 200);
+    node.twind.expect(200, "POST", "sites/s/aws-things", Some(body));
     let mut client = Client::connect_as(&node, &app);
     assert_eq!(client.sign_in("", "", true), [0, 0]);
     assert_eq!(client.subscribe(&topic("shelf", "update/accepted")), 1);
@@ -166,19 +166,19 @@ fn deleting_a_site_revokes_its_certificates() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     let begin = |device: &str| {
-        assert_eq!(node.twind.request("PUT", "sites/s", Some(json!({}))).0, 201);
+        node.twind.expect(201, "PUT", "sites/s", Some(json!({})));
         let made = node.twind.request("POST", "sites/s/mqtt-devices", Some(json!({ "id": device })));
         assert_eq!(made.0, 200, "{made:?}");
     };
     begin("lamp");
     let body = json!({ "id": "lamp", "certificate": app.pem, "allThings": true });
-    assert_eq!(node.twind.request("POST", "sites/s/aws-things", Some(body.clone())).0, 200);
+    node.twind.expect(200, "POST", "sites/s/aws-things", Some(body.clone()));
     let elsewhere =
         node.twind.request("POST", "sites/default/aws-things", Some(json!({ "id": "x", "certificate": app.pem })));
     assert_eq!(elsewhere.0, 400, "a certificate has one site: {elsewhere:?}");
     assert_eq!(node.twind.request("GET", "twins/x", None).0, 404, "nothing may be registered");
     assert_eq!(Client::connect_as(&node, &app).sign_in("", "", true), [0, 0]);
-    assert_eq!(node.twind.request("DELETE", "sites/s?cascade=true", None).0, 204);
+    node.twind.expect(204, "DELETE", "sites/s?cascade=true", None);
     begin("lamp");
     assert_eq!(Client::connect_as(&node, &app).sign_in("", "", true), [0, 5]);
 }
@@ -226,7 +226,7 @@ fn certificate_accesses_only_its_things_until_revoked_or_they_are_deleted() {
     assert_eq!(client.read(), None);
     assert_eq!(sign_in(&app).0, [0, 5]);
     assert_eq!(Client::connect(&node).sign_in("?SDK=test", "", true), [0, 5], "without a certificate");
-    assert_eq!(node.twind.request("DELETE", "twins/lamp-8", None).0, 204);
+    node.twind.expect(204, "DELETE", "twins/lamp-8", None);
     node.register("lamp-8");
     assert_eq!(sign_in(&lamp).0, [0, 5], "the certificate belonged to the deleted thing");
 }
@@ -243,8 +243,8 @@ fn update_creates_the_thing_only_with_open_enrolment() {
     client.publish(&topic("new", "update"), update);
     let (heard, refused, _) = client.receive_publish();
     assert_eq!((heard, &refused["code"]), (topic("new", "update/rejected"), &json!(403)), "{refused}");
-    assert_eq!(node.twind.request("GET", "twins/new", None).0, 404);
-    assert_eq!(node.twind.request("PUT", "sites/default", Some(json!({ "enrolment": "open" }))).0, 200);
+    node.twind.expect(404, "GET", "twins/new", None);
+    node.twind.expect(200, "PUT", "sites/default", Some(json!({ "enrolment": "open" })));
     // A rejected update does not create the thing.
     let large = json!({ "state": { "reported": { "a": vec!["x".repeat(4000); 9] } } }).to_string();
     for (bad, code) in
@@ -252,7 +252,7 @@ fn update_creates_the_thing_only_with_open_enrolment() {
     {
         client.publish(&topic("new", "update"), bad);
         assert_eq!(client.receive_publish().1["code"], code);
-        assert_eq!(node.twind.request("GET", "twins/new", None).0, 404);
+        node.twind.expect(404, "GET", "twins/new", None);
     }
     client.publish(&topic("new", "update"), update);
     let state = json!({ "reported": { "on": true } });
@@ -431,7 +431,7 @@ fn client_is_disconnected_when_its_last_thing_is_deleted() {
     for thing in ["lamp-8", "lamp-9"] {
         assert_eq!(client.subscribe(&topic(thing, "update/delta")), 1);
     }
-    let delete = |thing: &str| assert_eq!(node.twind.request("DELETE", &format!("twins/{thing}"), None).0, 204);
+    let delete = |thing: &str| node.twind.expect(204, "DELETE", &format!("twins/{thing}"), None);
     delete("lamp-8");
     node.desire("lamp-9", json!({ "price": 3 }));
     assert_eq!(client.receive_publish().1["state"], json!({ "price": 3 }));
@@ -445,7 +445,7 @@ fn client_of_a_disabled_thing_is_disconnected_and_refused() {
     let (node, certificate) = node(&dir);
     let set = |status: &str| {
         let body = json!({ "id": "lamp-8", "status": status });
-        assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(body)).0, 200);
+        node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(body));
     };
     let mut client = Client::connect_as(&node, &certificate);
     assert_eq!(client.sign_in("", "", true), [0, 0]);

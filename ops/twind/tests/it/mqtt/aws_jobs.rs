@@ -214,7 +214,7 @@ fn a_device_that_starts_a_job_and_never_returns_halts_the_change() {
     let mut client = signed_in(&node, &certificate, true);
     subscribe(&mut client, "jobs/notify-next");
     let change = json!({ "id": "fw", "where": "deviceId = 'lamp-8'", "desired": job("j"), "settle": "PT2S" });
-    assert_eq!(node.twind.request("POST", "changes", Some(change)).0, 201);
+    node.twind.expect(201, "POST", "changes", Some(change));
     receive(&mut client);
     client.publish("$aws/things/lamp-8/jobs/start-next", "");
     drop(client);

@@ -69,7 +69,7 @@ fn revoking_a_certificate_deletes_its_sessions() {
     client.subscribe(&topic("lamp-8", "update/delta"));
     drop(client);
     assert!(connect_app(&node, &certificate, false).0);
-    assert_eq!(node.twind.request("DELETE", &format!("sites/default/aws-certificates/{sha256}"), None).0, 204);
+    node.twind.expect(204, "DELETE", &format!("sites/default/aws-certificates/{sha256}"), None);
     node.grant_thing_access("lamp-8", &certificate, false);
     assert!(!connect_app(&node, &certificate, false).0);
 }
@@ -79,14 +79,14 @@ fn deleting_a_site_deletes_its_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-8"));
     let begin = || {
-        assert_eq!(node.twind.request("PUT", "sites/s", Some(json!({}))).0, 201);
+        node.twind.expect(201, "PUT", "sites/s", Some(json!({})));
         let thing = json!({ "id": "lamp-8", "certificate": certificate.pem });
-        assert_eq!(node.twind.request("POST", "sites/s/aws-things", Some(thing)).0, 200);
+        node.twind.expect(200, "POST", "sites/s/aws-things", Some(thing));
     };
     begin();
     assert!(!connect_app(&node, &certificate, false).0);
     assert!(connect_app(&node, &certificate, false).0);
-    assert_eq!(node.twind.request("DELETE", "sites/s?cascade=true", None).0, 204);
+    node.twind.expect(204, "DELETE", "sites/s?cascade=true", None);
     begin();
     assert!(!connect_app(&node, &certificate, false).0);
 }
@@ -100,7 +100,7 @@ fn session_is_not_resumed_if_a_subscription_is_no_longer_allowed() {
     for thing in ["lamp-8", "lamp-9"] {
         client.subscribe(&topic(thing, "update/delta"));
     }
-    assert_eq!(node.twind.request("DELETE", "twins/lamp-9", None).0, 204);
+    node.twind.expect(204, "DELETE", "twins/lamp-9", None);
     // Changes are handled in order, so once this delta arrives, the connection has also processed the deletion.
     node.desire("lamp-8", json!({ "price": 2 }));
     expect_delta(&mut client, &json!({ "price": 2 }));

@@ -10,8 +10,7 @@ use super::sdk::Device;
 
 #[test]
 fn sdk_reads_its_twin_and_acknowledged_reports_survive_a_kill() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     assert_eq!(node.register("lamp-7"), key, "registering again returns the same key");
     node.desire("lamp-7", json!({ "price": 3 }));
@@ -40,21 +39,19 @@ fn sdk_reads_its_twin_and_acknowledged_reports_survive_a_kill() {
 
 #[test]
 fn device_with_a_wrong_key_or_without_a_twin_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let (key, other) = (node.register("lamp-7"), node.register("lamp-8"));
     let Some(mut device) = Device::start(&node, "lamp-7", &other) else { return };
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
     node.wait_for_audit("not signed with the device's key");
-    assert_eq!(node.twind.request("DELETE", "twins/lamp-7", None).0, 204);
+    node.twind.expect(204, "DELETE", "twins/lamp-7", None);
     let mut device = Device::start(&node, "lamp-7", &key).unwrap();
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
 }
 
 #[test]
 fn device_receives_desired_changes_across_reconnect_and_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "price": 3, "old": 1 }));
     let Some(mut device) = Device::start(&node, "lamp-7", &key) else { return };
@@ -80,8 +77,7 @@ fn device_receives_desired_changes_across_reconnect_and_restart() {
 
 #[test]
 fn a_token_is_renewed_by_one_reconnect_and_no_change_is_missed() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let Some(mut device) = Device::start_renewing(&node, "lamp-7", &key, 130) else { return };
     device.do_(json!(["listen"]));
@@ -111,8 +107,7 @@ fn a_token_is_renewed_by_one_reconnect_and_no_change_is_missed() {
 
 #[test]
 fn a_device_answers_calls_and_its_messages_are_events() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let Some(mut device) = Device::start(&node, "lamp-7", &key) else { return };
     let call =

@@ -176,7 +176,7 @@ fn connected_device_receives_every_removal_of_a_large_patch() {
     node.desire("lamp-7", all(&json!(2)));
     assert_eq!(patch(&mut lamp), all(&json!(2)));
     // Replace the whole section, and patch it immediately afterwards.
-    assert_eq!(node.twind.request("PUT", "twins/lamp-7", Some(json!({ "desired": { "new": 1 } }))).0, 200);
+    node.twind.expect(200, "PUT", "twins/lamp-7", Some(json!({ "desired": { "new": 1 } })));
     node.desire("lamp-7", json!({ "new": 2 }));
     let mut removed = all(&Value::Null);
     removed["new"] = json!(1);
@@ -195,7 +195,7 @@ fn connected_device_receives_the_removals_of_a_full_replacement() {
     lamp.subscribe(DESIRED);
     assert_eq!(patch(&mut lamp), Value::Object(all("old", &json!(1))));
     let new = all("new", &json!(1));
-    assert_eq!(node.twind.request("PUT", "twins/lamp-7", Some(json!({ "desired": new }))).0, 200);
+    node.twind.expect(200, "PUT", "twins/lamp-7", Some(json!({ "desired": new })));
     let mut changed = all("old", &Value::Null);
     changed.extend(new);
     assert_eq!(patch(&mut lamp), Value::Object(changed));
@@ -354,8 +354,7 @@ fn refused_report_is_audited() {
 
 #[test]
 fn tls_failure_is_counted_and_audited() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     // Send a plaintext CONNECT, like a device that is configured without TLS.
     let mut device = TcpStream::connect((node.host.as_str(), 8883)).unwrap();
     device.write_all(b"\x10\x10\x00\x04MQTT\x04\x02\x00\x3c\x00\x04lamp").unwrap();
@@ -398,7 +397,7 @@ fn deleted_device_is_disconnected_without_a_puback() {
     assert_eq!(listening.subscribe("twins/lamp-8/refused"), 1);
     let mut lamp = connect_device(&node, &certificate);
     for device in ["lamp-7", "lamp-8"] {
-        assert_eq!(node.twind.request("DELETE", &format!("twins/{device}"), None).0, 204);
+        node.twind.expect(204, "DELETE", &format!("twins/{device}"), None);
     }
     let topic = b"devices/lamp-7/messages/events/";
     lamp.send(0x32, &[&[0, topic.len() as u8][..], topic, &[0, 9], b"{}"].concat());
@@ -435,8 +434,7 @@ fn device_may_answer_a_call_with_a_negative_or_very_large_status() {
 
 #[twin_sim_kernel::test]
 fn connection_closes_when_the_token_expires_or_the_device_is_disabled() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(&dir.path().join("data"));
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
     let connect_device = |ends| {
@@ -452,6 +450,6 @@ fn connection_closes_when_the_token_expires_or_the_device_is_disabled() {
     let (signed_in, mut lamp) = connect_device(now + 86_400);
     assert_eq!(signed_in, 0);
     let disabled = json!({ "id": "lamp-7", "status": "disabled" });
-    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(disabled));
     assert_eq!((lamp.read(), connect_device(now + 86_400).0), (None, 5));
 }

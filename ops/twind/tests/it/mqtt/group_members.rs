@@ -181,15 +181,14 @@ fn import_put_and_delete_count_the_devices_of_a_group() {
 
 #[test]
 fn the_last_group_key_can_be_deleted_but_not_replaced() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let put = |number: u16| {
         let body = json!({ "ids": "f-*", "key": STANDARD.encode(number.to_be_bytes().repeat(8)) });
         node.twind.request("PUT", "group-credentials/keys", Some(body)).0
     };
     assert!((0..256).all(|number| put(number) < 300));
     assert_eq!((put(256), put(255)), (422, 200));
-    assert_eq!(node.twind.request("DELETE", "group-credentials/keys", None).0, 204);
+    node.twind.expect(204, "DELETE", "group-credentials/keys", None);
 }
 
 #[test]

@@ -246,7 +246,7 @@ fn invalid_or_insufficient_policy_is_refused_and_audited() {
         !shown.to_string().contains(&device_key),
         "a policy that cannot register devices must not see keys: {shown}"
     );
-    assert_eq!(node.twind.request("DELETE", "tokens/steers", None).0, 204);
+    node.twind.expect(204, "DELETE", "tokens/steers", None);
     let after_its_end = Instant::now() + Duration::from_secs(1);
     std::thread::sleep(after_its_end.saturating_duration_since(Instant::now()));
     // A revoked policy, an expired one, another policy's key, the name of a bearer token, and an unknown name.
@@ -353,7 +353,7 @@ fn queries_are_paged_and_unsupported_ones_are_refused() {
         }
     }
     assert_eq!(seen, ["a", "b", "c"]);
-    assert_eq!(node.twind.request("PATCH", "twins/b", Some(json!({ "tags": { "hall": "north" } }))).0, 200);
+    node.twind.expect(200, "PATCH", "twins/b", Some(json!({ "tags": { "hall": "north" } })));
     let ids = |office: &mut BackOffice, query: &str| {
         let page = office.do_(json!(["query", query, 5000]));
         let items = page["items"].as_array().unwrap();
@@ -423,9 +423,9 @@ fn invalid_device_and_twin_writes_are_refused() {
     for bad in [json!(["create", "a", "c2VjcmV0"]), json!(["create", "a b"])] {
         assert_eq!(office.refused(bad), invalid);
     }
-    assert_eq!(node.twind.request("GET", "twins/a", None).0, 404);
+    node.twind.expect(404, "GET", "twins/a", None);
     // A twin without MQTT credentials, such as one behind a gateway, gets a key when an update requests one.
-    assert_eq!(node.twind.request("PUT", "twins/old", Some(json!({}))).0, 201);
+    node.twind.expect(201, "PUT", "twins/old", Some(json!({})));
     let old = office.do_(json!(["get_device", "old"]));
     assert_eq!(old["authentication"]["type"], "none");
     let old = office.do_(json!(["update_device", "old", old["etag"], null]));

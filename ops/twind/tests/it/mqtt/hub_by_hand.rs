@@ -93,7 +93,7 @@ fn patch_works_by_method_override_and_resends_unchanged_values() {
     let node = node(dir.path());
     let office = Office::new(&node);
     let made = office.register_device("lamp-7", json!({}));
-    assert_eq!(node.twind.request("PATCH", "twins/lamp-7", Some(json!({ "tags": { "hall": "north" } }))).0, 200);
+    node.twind.expect(200, "PATCH", "twins/lamp-7", Some(json!({ "tags": { "hall": "north" } })));
     let mut lamp = office.connect_device(&made, "");
     lamp.subscribe("$iothub/twin/PATCH/properties/desired/#");
     let patch = r#"{"deviceId":"lamp-7","moduleId":null,"tags":null,"properties":{"desired":{"restart":true},"reported":null}}"#;
@@ -112,8 +112,7 @@ fn patch_works_by_method_override_and_resends_unchanged_values() {
     // The native REST API writes an unchanged value again only with `again=true`.
     let desire = |query: &str| {
         let patch = Some(json!({ "desired": { "restart": true } }));
-        let (status, twin) = node.twind.request("PATCH", &format!("twins/lamp-7{query}"), patch);
-        assert_eq!(status, 200, "{twin}");
+        let twin = node.twind.expect(200, "PATCH", &format!("twins/lamp-7{query}"), patch);
         twin["properties"]["desired"]["$version"].as_u64().unwrap() - versions[1]
     };
     assert_eq!((desire(""), desire("?again=true")), (0, 1));
@@ -306,7 +305,7 @@ fn no_way_of_registering_a_deleted_device_again_readmits_its_key() {
         register(id);
         let mut keys = vec![node.register(id)];
         for _ in 0..2 {
-            assert_eq!(node.twind.request("DELETE", &format!("twins/{id}"), None).0, 204);
+            node.twind.expect(204, "DELETE", &format!("twins/{id}"), None);
             register(id);
             keys.push(node.register(id));
         }

@@ -101,10 +101,8 @@ fn certificate_replaces_keys_and_an_import_does_not_restore_them() {
 
 #[test]
 fn importing_keys_requires_the_operate_scope() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
-    let (status, made) = node.twind.request("POST", "tokens", Some(json!({ "name": "steers", "scope": "steer" })));
-    assert_eq!(status, 201, "{made}");
+    let node = Node::temporary();
+    let made = node.twind.expect(201, "POST", "tokens", Some(json!({ "name": "steers", "scope": "steer" })));
     node.register("lamp-7");
     let result = node.import(made["token"].as_str().unwrap(), &[exported("lamp-7", "enabled", &keys())]).remove(0);
     assert_eq!(result["status"], 200);

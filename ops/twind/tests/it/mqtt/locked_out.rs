@@ -18,9 +18,8 @@ fn recreating_a_twin_does_not_lift_a_lockout() {
     let (stolen, replaced) = (node.register("lamp-7"), node.register("lamp-8"));
     node.register_x509("lamp-8", &Certificate::new(dir.path(), "lamp-8"));
     let disabled = json!({ "id": "lamp-7", "status": "disabled" });
-    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
-    let (status, made) = node.twind.request("POST", "tokens", Some(json!({ "name": "steers", "scope": "steer" })));
-    assert_eq!(status, 201, "{made}");
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(disabled));
+    let made = node.twind.expect(201, "POST", "tokens", Some(json!({ "name": "steers", "scope": "steer" })));
     let steers = made["token"].as_str().unwrap();
     for device in ["lamp-7", "lamp-8"] {
         for (method, body) in [("DELETE", ""), ("PUT", "{}")] {
@@ -31,7 +30,7 @@ fn recreating_a_twin_does_not_lift_a_lockout() {
     }
     assert_eq!((sign_in(&node, "lamp-7", &stolen), sign_in(&node, "lamp-8", &replaced)), (5, 5));
     let enabled = json!({ "id": "lamp-7", "status": "enabled" });
-    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(enabled)).0, 200);
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(enabled));
     assert_eq!(sign_in(&node, "lamp-7", &stolen), 0);
     let derived = json!({ "id": "lamp-8", "derivedKey": true });
     let (status, device) = node.twind.request("POST", "sites/default/mqtt-devices", Some(derived));
@@ -41,13 +40,10 @@ fn recreating_a_twin_does_not_lift_a_lockout() {
 
 #[test]
 fn old_keys_work_only_during_the_rotation_overlap() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let first = node.register("lamp-7");
     let rotate = |seconds: u64| {
-        let (status, body) =
-            node.twind.request("POST", "device-keys:rotate", Some(json!({ "overlapSeconds": seconds })));
-        assert_eq!(status, 200, "{body}");
+        node.twind.expect(200, "POST", "device-keys:rotate", Some(json!({ "overlapSeconds": seconds })));
         node.register("lamp-7")
     };
     let second = rotate(3600);

@@ -68,6 +68,14 @@ impl Node {
         Self::start_at(dir, unused_host(), &[])
     }
 
+    /// Starts a node in a directory of its own.
+    pub fn temporary() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Self::start(dir.path());
+        node.twind.temporary = Some(dir);
+        node
+    }
+
     /// Starts a node with additional flags.
     pub fn start_with(dir: &Path, more: &[&str]) -> Self {
         Self::start_at(dir, unused_host(), more)
@@ -90,8 +98,7 @@ impl Node {
 
     /// Registers a device and returns its key.
     pub fn register(&self, device: &str) -> String {
-        let (status, body) = self.twind.request("POST", "sites/default/mqtt-devices", Some(json!({ "id": device })));
-        assert_eq!(status, 200, "{body}");
+        let body = self.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(json!({ "id": device })));
         body["key"].as_str().unwrap().to_owned()
     }
 
@@ -105,8 +112,7 @@ impl Node {
     /// Grants a certificate access to a thing, or to all things of the site. Returns the certificate's SHA-256.
     pub fn grant_thing_access(&self, thing: &str, certificate: &Certificate, all_things: bool) -> String {
         let body = json!({ "id": thing, "certificate": certificate.pem, "allThings": all_things });
-        let (status, body) = self.twind.request("POST", "sites/default/aws-things", Some(body));
-        assert_eq!(status, 200, "{body}");
+        let body = self.twind.expect(200, "POST", "sites/default/aws-things", Some(body));
         body["certificateSha256"].as_str().unwrap().to_owned()
     }
 
@@ -123,15 +129,12 @@ impl Node {
 
     /// The security entries of the audit log, newest first.
     pub fn security(&self) -> String {
-        let (status, audit) = self.twind.request("GET", "audit?kind=security", None);
-        assert_eq!(status, 200, "{audit}");
+        let audit = self.twind.expect(200, "GET", "audit?kind=security", None);
         audit.to_string()
     }
 
     pub fn twin(&self, device: &str) -> serde_json::Value {
-        let (status, twin) = self.twind.request("GET", &format!("twins/{device}"), None);
-        assert_eq!(status, 200, "{twin}");
-        twin
+        self.twind.expect(200, "GET", &format!("twins/{device}"), None)
     }
 
     pub fn reported(&self, device: &str) -> serde_json::Value {
@@ -139,8 +142,7 @@ impl Node {
     }
 
     pub fn desire(&self, device: &str, patch: serde_json::Value) {
-        let (status, body) = self.twind.request("PATCH", &format!("twins/{device}"), Some(json!({ "desired": patch })));
-        assert_eq!(status, 200, "{body}");
+        self.twind.expect(200, "PATCH", &format!("twins/{device}"), Some(json!({ "desired": patch })));
     }
 
     /// Waits until the security audit log contains this text. Responses do not wait for security entries to be

@@ -42,8 +42,7 @@ fn mosquitto_clients_report_and_receive_desired_state() {
     if !are_installed() {
         return;
     }
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     for (version, price) in [("mqttv311", 3), ("mqttv5", 4)] {
         node.desire("lamp-7", json!({ "price": price }));

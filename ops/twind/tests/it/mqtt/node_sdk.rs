@@ -10,8 +10,7 @@ use super::sdk::Device;
 
 #[test]
 fn nodejs_device_sdk_reports_receives_and_answers_across_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "price": 3 }));
     let Some(mut device) = Device::start_node(&node, "lamp-7", &key) else { return };

@@ -38,8 +38,7 @@ fn plain_client_reports_and_receives_desired_state_on_subscribing() {
 
 #[test]
 fn invalid_report_gets_a_refusal_and_forbidden_publish_disconnects() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     assert_eq!((client.subscribe("twins/lamp-7/refused"), client.subscribe("twins/#")), (1, 128));
@@ -80,8 +79,7 @@ fn forbidden_topics_and_qos_2_are_audited() {
 
 #[test]
 fn subscriptions_outlive_connections_and_the_node_and_end_with_a_clean_session() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let mut client = Client::signed_in(&node, "lamp-7", &key, false);
     client.subscribe("twins/lamp-7/refused");
@@ -97,8 +95,7 @@ fn subscriptions_outlive_connections_and_the_node_and_end_with_a_clean_session()
 
 #[test]
 fn session_without_subscriptions_survives_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let connect_device = |node: &Node| Client::connect(node).sign_in("lamp-7", &key, false);
     assert_eq!(connect_device(&node), [0, 0], "the first connection has no session");
@@ -124,8 +121,7 @@ fn duplicate_device_id_is_audited_even_from_one_address() {
 
 #[test]
 fn will_is_published_on_connection_loss_but_not_after_disconnect() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let (key, mut events) = (node.register("lamp-7"), node.events());
     let sign_in = |topic: &str, payload: &str| {
         let mut client = Client::connect(&node);
@@ -163,11 +159,10 @@ fn online(node: &Node, device: &str) -> Client {
 
 #[test]
 fn will_of_a_disabled_device_is_published() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let _stays = online(&node, "lamp-7");
     let disabled = json!({ "id": "lamp-7", "status": "disabled" });
-    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(disabled));
     wait_for("the will is published", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
@@ -187,8 +182,7 @@ fn will_refused_by_a_full_disk_is_published_once_space_is_free() {
 
 #[test]
 fn a_plain_client_raises_alarms_as_gateways_do() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"critical","payload":{"open":60}}"#);
@@ -205,8 +199,7 @@ fn a_plain_client_raises_alarms_as_gateways_do() {
 
 #[test]
 fn an_event_may_fill_a_packet_of_272_kib() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let (key, mut events) = (node.register("lamp-7"), node.events());
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);
     let topic = "twins/lamp-7/events/log";
@@ -222,8 +215,7 @@ fn an_event_may_fill_a_packet_of_272_kib() {
 
 #[test]
 fn a_plain_client_rejects_a_value_and_answers_a_method_call() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "price": -1 }));
     let mut client = Client::signed_in(&node, "lamp-7", &key, true);

@@ -105,8 +105,7 @@ fn the_nodejs_sdk_provisions_and_reports() {
 #[test]
 fn adafruits_library_provisions_reports_and_answers_a_method() {
     let Some(python) = python_with("adafruit_azureiot") else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "brightness": 80 }));
 
@@ -125,8 +124,7 @@ fn adafruits_library_provisions_reports_and_answers_a_method() {
 
 #[test]
 fn a_registration_gets_202_and_a_poll_on_the_devices_only_connection_gets_the_hub() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let started = Instant::now();
     let mut first = Client::connect(&node);
@@ -152,8 +150,7 @@ fn a_registration_gets_202_and_a_poll_on_the_devices_only_connection_gets_the_hu
 
 #[test]
 fn provisioning_neither_displaces_the_device_nor_shares_its_tokens() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let mut device = Client::signed_in(&node, "lamp-7", &key, true);
     let mut client = Client::connect(&node);
@@ -166,7 +163,7 @@ fn provisioning_neither_displaces_the_device_nor_shares_its_tokens() {
     device.publish("twins/lamp-7/reported", r#"{"t":21}"#);
     let registration = token(&key, "0ne0/registrations/lamp-7", 4_000_000_000);
     assert_eq!(Client::connect(&node).sign_in_as("lamp-7", "hub/lamp-7/?api-version=1", &registration, true)[1], 5);
-    assert_eq!(node.twind.request("DELETE", "twins/lamp-7", None).0, 204);
+    node.twind.expect(204, "DELETE", "twins/lamp-7", None);
     assert_eq!(connect_dps(&mut Client::connect(&node), "lamp-7", Some(&key)), 5);
 }
 
@@ -187,7 +184,7 @@ async fn a_group_key_admits_only_its_own_registered_and_unclaimed_devices() {
     let own = Certificate::new(dir.path(), "f-own");
     for body in [json!({ "id": "f-disabled", "status": "disabled" }), json!({ "id": "f-own", "certificate": own.pem })]
     {
-        assert_eq!(node.twind.request("POST", "sites/s/mqtt-devices", Some(body)).0, 200);
+        node.twind.expect(200, "POST", "sites/s/mqtt-devices", Some(body));
     }
     assert_eq!(put_group_key(&node, "f-*", &["s"]), 201);
     assert!(is_admitted_by_key(&node, "f-1"));
@@ -198,10 +195,10 @@ async fn a_group_key_admits_only_its_own_registered_and_unclaimed_devices() {
     assert_eq!(put_group_key(&node, "*", &[]), 200);
     add_twin(&node, "box@s", "s");
     assert!(is_admitted_by_key(&node, "f-elsewhere") && !is_admitted_by_key(&node, "box@s"));
-    assert_eq!(node.twind.request("DELETE", "sites/other/gateways/mqtt", None).0, 204);
+    node.twind.expect(204, "DELETE", "sites/other/gateways/mqtt", None);
     assert!(!is_admitted_by_key(&node, "f-elsewhere"), "deleting the gateway locks the site's devices out");
     let mut connected = Client::signed_in(&node, "f-1", &derived_key("f-1"), true);
-    assert_eq!(node.twind.request("DELETE", "group-credentials/keys", None).0, 204);
+    node.twind.expect(204, "DELETE", "group-credentials/keys", None);
     assert_eq!(connected.read(), None);
     assert!(!is_admitted_by_key(&node, "f-1"));
     gateway.shutdown().await;

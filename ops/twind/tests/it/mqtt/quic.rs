@@ -63,8 +63,7 @@ impl Write for QuicStream {
 
 #[test]
 fn mqtt_works_over_quic_on_the_same_port_number() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "price": 3 }));
     let mut client = Client::connect_quic(&node);

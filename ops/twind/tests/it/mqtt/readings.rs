@@ -20,8 +20,7 @@ fn watching(dir: &tempfile::TempDir, messages: &Value) -> Node {
         ("series/temperature", json!({"path": "properties.reported.temperature"})),
         ("templates/fridge", json!({"messages": messages})),
     ] {
-        let (status, body) = node.twind.request("PUT", path, Some(body));
-        assert_eq!(status, 201, "{body}");
+        node.twind.expect(201, "PUT", path, Some(body));
     }
     node
 }
@@ -115,8 +114,7 @@ fn token(node: &Node, name: &str, scope: &str, site: Option<&str>) -> String {
     if let Some(site) = site {
         body["site"] = site.into();
     }
-    let (status, body) = node.twind.request("POST", "tokens", Some(body));
-    assert_eq!(status, 201, "{body}");
+    let body = node.twind.expect(201, "POST", "tokens", Some(body));
     body["token"].as_str().unwrap().to_owned()
 }
 
@@ -129,7 +127,7 @@ fn post(node: &Node, authorization: &str, path: &str, body: &Value) -> (u16, Val
 fn chirpstack_http_uplinks_open_alarms_and_silence_shows_offline() {
     let dir = tempfile::tempdir().unwrap();
     let node = watching(&dir, &json!({"preset": "chirpstack", "twin": "probe-{/deviceInfo/devEui}", "expect": "3s"}));
-    assert_eq!(node.twind.request("PUT", "twins/probe-a1", Some(json!({}))).0, 201);
+    node.twind.expect(201, "PUT", "twins/probe-a1", Some(json!({})));
     let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("hook:{}", token(&node, "lora", "report", None))));
     let send = |eui: &str, more: &Value| {
         let mut event = json!({"deviceInfo": {"devEui": eui}});
@@ -153,10 +151,10 @@ fn unknown_value_stays_unknown_after_a_restore() {
     let dir = tempfile::tempdir().unwrap();
     let node =
         watching(&dir, &json!({"twin": "{/id}", "reported": {"*": "/values"}, "valid": {"temperature": "-40..60"}}));
-    assert_eq!(node.twind.request("PUT", "twins/probe", Some(json!({}))).0, 201);
+    node.twind.expect(201, "PUT", "twins/probe", Some(json!({})));
     let unknown_after = |node: &Node, values: Value| {
         let message = json!({"id": "probe", "values": values});
-        assert_eq!(node.twind.request("POST", "templates/fridge/messages", Some(message)).0, 200);
+        node.twind.expect(200, "POST", "templates/fridge/messages", Some(message));
         node.twin("probe")["availability"]["unknown"].take()
     };
     let unknown = unknown_after(&node, json!({"temperature": 85}));
@@ -190,8 +188,8 @@ fn message_list_is_split_and_a_report_token_reaches_only_its_route_and_site() {
     });
     let node = watching(&dir, &map);
     for (id, site) in [(1, "north"), (2, "south")] {
-        assert_eq!(node.twind.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
-        assert_eq!(node.twind.request("PUT", &format!("twins/probe-{id}"), Some(json!({"site": site}))).0, 201);
+        node.twind.expect(201, "PUT", &format!("sites/{site}"), Some(json!({})));
+        node.twind.expect(201, "PUT", &format!("twins/probe-{id}"), Some(json!({"site": site})));
     }
     let message = |id: u8, minute: u8, value: &str| json!({"sensorID": id, "messageDate": format!("2026-06-01 10:0{minute}:00"), "dataValue": value});
     let body = json!({"sensorMessages": [message(1, 5, "6.5"), message(1, 0, "3"), message(2, 0, "4"), {"sensorID": 1, "dataValue": "1"}]});

@@ -75,8 +75,7 @@ fn fleet_that_reconnects_at_once_after_a_restart_is_admitted() {
 
 #[twin_sim_kernel::test]
 fn connection_without_a_valid_connect_is_closed() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     // A CONNECT that declares 256 MiB, a PUBLISH, and an HTTP request.
     for said in [&[0x10, 0xFF, 0xFF, 0xFF, 0x7F][..], &[0x30, 3, 0, 1, b'a'], b"GET / HTTP/1.1\r\n\r\n"] {

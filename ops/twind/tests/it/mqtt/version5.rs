@@ -57,8 +57,7 @@ fn read_disconnect(client: &mut Client) -> DisconnectReasonCode {
 
 #[test]
 fn connack_states_the_limits_and_puback_the_refusal_reason() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let mut asked = connect(&key);
     asked.keep_alive = 0;
@@ -88,8 +87,7 @@ fn connack_states_the_limits_and_puback_the_refusal_reason() {
 
 #[test]
 fn retain_handling_and_maximum_packet_size_are_honoured() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     node.desire("lamp-7", json!({ "price": 3 }));
     let mut small = connect(&key);
@@ -117,8 +115,7 @@ fn retain_handling_and_maximum_packet_size_are_honoured() {
 
 #[test]
 fn azure_patch_above_the_maximum_packet_size_is_resent_after_later_patches_were_acknowledged() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     let resume = |max_packet_size| {
         let mut connect = Connect::new("lamp-7".into(), KEEP_ALIVE_S);
@@ -149,8 +146,7 @@ fn azure_patch_above_the_maximum_packet_size_is_resent_after_later_patches_were_
 
 #[test]
 fn connack_and_disconnect_carry_reason_codes() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let key = node.register("lamp-7");
     assert_eq!(sign_in(&node, connect("wrong")).1.reason_code, ConnectReasonCode::NotAuthorized);
     let mut exchange = connect(&key);
@@ -178,8 +174,7 @@ fn connack_and_disconnect_carry_reason_codes() {
 
 #[test]
 fn disconnect_with_will_message_publishes_the_will() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let mut leaving = connect(&node.register("lamp-7"));
     let topic = TopicName::try_from("twins/lamp-7/reported").unwrap();
     leaving.last_will = Some(LastWill::new(QoS::Level1, topic, r#"{"online":false}"#.into()));
@@ -190,8 +185,7 @@ fn disconnect_with_will_message_publishes_the_will() {
 
 #[test]
 fn latin_1_in_a_message_or_will_marked_as_utf_8_does_not_block_the_device() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let topic = |name: &str| TopicName::try_from(&*format!("twins/lamp-7/{name}")).unwrap();
     let latin_1 = &b"{\"unit\":\"\xb0C\"}"[..];
     let mut will = LastWill::new(QoS::Level1, topic("events/gone"), latin_1.into());
@@ -215,8 +209,7 @@ fn latin_1_in_a_message_or_will_marked_as_utf_8_does_not_block_the_device() {
 
 #[test]
 fn only_a_redelivery_has_the_dup_flag_and_it_keeps_its_packet_id() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     for (device, user, filter) in [
         ("lamp-7", "lamp-7", "twins/lamp-7/desired"),
         ("lamp-8", "hub/lamp-8/?api-version=2021-04-12", "$iothub/twin/PATCH/properties/desired/#"),

@@ -73,7 +73,7 @@ fn certificate_is_valid_until_it_expires_or_is_replaced() {
     node.register_x509("lamp-7", &newer);
     assert_eq!((sign_in(&node, &lamp), sign_in(&node, &newer)), ([0, 5], [0, 0]));
     let derived = json!({ "id": "lamp-7", "derivedKey": true });
-    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(derived)).0, 200);
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(derived));
     assert_eq!(sign_in(&node, &newer), [0, 5], "the key has replaced the certificate");
 }
 
@@ -91,14 +91,12 @@ fn version_1(key: &KeyPair) -> Vec<u8> {
 
 #[test]
 fn version_1_certificate_authenticates_only_with_its_private_key() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path());
+    let node = Node::temporary();
     let [key, other_key] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let der = version_1(&key);
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(&der));
-    let (status, body) =
-        node.twind.request("POST", "sites/default/mqtt-devices", Some(json!({"id": "lamp-7", "certificate": pem})));
-    assert_eq!(status, 200, "{body}");
+    let body =
+        node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(json!({"id": "lamp-7", "certificate": pem})));
     let config = |version, key: &KeyPair| {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();

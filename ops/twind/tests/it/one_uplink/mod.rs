@@ -194,7 +194,7 @@ async fn invalid_uplink_setting_is_refused_with_pointer_to_field() {
         let (found, problem) = store.node.request("PUT", "sites/s", Some(json!({ "uplink": uplink })));
         assert_eq!((found, problem["pointer"].as_str()), (status, Some(pointer)), "{problem}");
     }
-    assert_eq!(store.node.request("PUT", "sites/s", Some(json!({"uplink": {"proxy": "nobody"}}))).0, 404);
+    store.node.expect(404, "PUT", "sites/s", Some(json!({"uplink": {"proxy": "nobody"}})));
     assert_eq!(store.site()["uplink"]["mode"], "one");
 }
 
@@ -236,7 +236,7 @@ fn simulated_store_shares_one_uplink_and_restarts_killed_gateway() {
     let victim = until("gw-02: process ").rsplit(' ').next().unwrap().to_owned();
     until("3/3 gateways connected  30/30 devices");
     let one = json!({"uplink": {"mode": "one"}});
-    assert_eq!(node.request("PUT", "sites/shop", Some(one)).0, 200);
+    node.expect(200, "PUT", "sites/shop", Some(one));
     until("3/3 gateways connected, 2 of them through gw-0");
     let signal =
         |signal: &str, pid: &str| assert!(Command::new("kill").args([signal, pid]).status().unwrap().success());

@@ -47,7 +47,7 @@ async fn relayed_gateway_follows_its_neighbour_to_a_new_link() {
     // In uplink mode `each`, the neighbour opens its own link. The relayed gateway must switch to that link, although
     // its old route through the former holder keeps working.
     let each = json!({"uplink": {"mode": "each"}});
-    assert_eq!(wired.store.node.request("PUT", "sites/s", Some(each)).0, 200);
+    wired.store.node.expect(200, "PUT", "sites/s", Some(each));
     wired.store.wait_for_link(alone, &json!(format!("via {name}"))).await;
     wired.store.report(alone, wired.reports + 1).await;
     wired.store.assert_reported(alone, wired.reports + 1);

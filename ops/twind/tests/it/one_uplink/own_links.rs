@@ -11,7 +11,7 @@ async fn switching_to_mode_each_restores_own_links_without_loss() {
     let store = UplinkSite::open(3);
     store.wait_for_holder(3).await;
     let each = json!({"uplink": {"mode": "each"}});
-    assert_eq!(store.node.request("PUT", "sites/s", Some(each)).0, 200);
+    store.node.expect(200, "PUT", "sites/s", Some(each));
     let deadline = Instant::now() + TIMEOUT;
     let mut reports = 0;
     // The gateways keep reporting during the switch.

@@ -10,7 +10,7 @@ use super::wired::Wired;
 
 fn pin(store: &UplinkSite, gateway: usize) {
     let body = json!({"uplink": {"proxy": format!("g{gateway}")}});
-    assert_eq!(store.node.request("PUT", "sites/s", Some(body)).0, 200);
+    store.node.expect(200, "PUT", "sites/s", Some(body));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

@@ -91,14 +91,8 @@ impl Fixture {
     /// Restores the backup, and starts a node on the result.
     pub fn restore_backup(&self) -> Node {
         let key = self.key_file().map(|file| StateKey::from_text(&std::fs::read_to_string(file).unwrap()).unwrap());
-        let options = RestoreOptions {
-            from: self.path(&self.manifest.backup),
-            data_dir: self.path("restored"),
-            lineage: None,
-            hold: false,
-            encrypt_state: key.is_some(),
-            key,
-        };
+        let defaults = RestoreOptions::new(self.path(&self.manifest.backup), self.path("restored"));
+        let options = RestoreOptions { encrypt_state: key.is_some(), key, ..defaults };
         let outcome = restore(&options, |_, _| {}).unwrap();
         assert_eq!(outcome.missing_contents, []);
         self.start("restored", &self.manifest.nodes["n1"])

@@ -1,5 +1,6 @@
 //! Relays the sessions of other gateways on the LAN to the node.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy};
@@ -111,19 +112,10 @@ async fn run_both_directions(
     Ok(())
 }
 
-/// Counts a relayed session until dropped.
-pub(super) struct RelayedNeighbourGuard<'a>(&'a Neighbourhood);
-
 impl Neighbourhood {
     /// Counts one more session relayed by this gateway, until the guard is dropped.
-    pub(super) fn count_relayed_session(&self) -> RelayedNeighbourGuard<'_> {
+    pub(super) fn count_relayed_session(&self) -> impl Sized {
         self.passengers.send_modify(|passengers| *passengers += 1);
-        RelayedNeighbourGuard(self)
-    }
-}
-
-impl Drop for RelayedNeighbourGuard<'_> {
-    fn drop(&mut self) {
-        self.0.passengers.send_modify(|passengers| *passengers -= 1);
+        DropGuard::new((), |()| self.passengers.send_modify(|passengers| *passengers -= 1))
     }
 }

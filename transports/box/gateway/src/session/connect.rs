@@ -1,5 +1,6 @@
 //! Keeps a session open until the gateway stops.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,16 +46,6 @@ pub(crate) struct Connector {
     retry: Mutex<ReconnectState>,
     transport_choice: Arc<Mutex<TransportChoice>>,
     renewal: RenewableCredentials,
-}
-
-/// Marks an outage while an open session's node is silent. Dropping the guard ends the outage, because by then a node
-/// has responded on either a new connection or the old connection.
-struct SilentNodeGuard<'a>(&'a Mutex<ReconnectState>);
-
-impl Drop for SilentNodeGuard<'_> {
-    fn drop(&mut self) {
-        self.0.lock().found();
-    }
 }
 
 impl Connector {
@@ -390,7 +381,8 @@ impl Connector {
 
     /// Retries connecting until a new link is established. Called while the open session's node is silent.
     async fn reach(&self) -> FreshLink {
-        let _away = SilentNodeGuard(&self.retry);
+        // The outage ends with this future: by then a node has responded, on either a new connection or the old one.
+        let _away = DropGuard::new((), |()| self.retry.lock().found());
         self.retry.lock().lost(self.now());
         let own = async {
             loop {

@@ -5,7 +5,7 @@ use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::auth::{Credentials, proof_input};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::entropy::{Entropy, random_array};
-use twin_transports::frames::session::{Hello, PROTOCOL_VERSION, Proof, StreamClass, Welcome};
+use twin_transports::frames::session::{Hello, Proof, StreamClass, Welcome};
 use twin_transports::limits::FRAME_BYTES_MAX;
 use twin_transports::link::{Link, RecvStream, SendStream};
 
@@ -39,20 +39,14 @@ pub(crate) async fn handshake(
 ) -> Result<ControlStream, SessionEnd> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await?;
     let hello = Hello {
-        protocol: PROTOCOL_VERSION,
-        site: credentials.site.clone(),
-        name: credentials.name.clone(),
-        product_key: credentials.product_key.clone(),
         nonce: random_array(entropy).map_err(SessionEnd::failed)?,
-        outbox: run.outbox,
-        boot: run.boot,
         boot_nonce: run.boot_nonce,
         agent: agent.to_owned(),
-        desired_many: true,
         credit: true,
         by_certificate: credentials.identity.certificate().is_some(),
         lan: lan.map(ToOwned::to_owned),
         follows_outage: run.follows_outage,
+        ..Hello::new(credentials, run.outbox, run.boot)
     };
     writer.put(&hello.clone().into())?;
     writer.flush().await?;

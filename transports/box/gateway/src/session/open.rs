@@ -1,6 +1,7 @@
 //! An open session: its loops run until the first of them ends.
 
 use std::future::Future;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,20 +32,6 @@ pub(crate) enum SessionOutcome {
     Ended(SessionEnd),
     /// The session moves to this new link, because the node went silent on the old one or a better route is available.
     Replaced(FreshLink),
-}
-
-/// Marks the session as ended in the shared state when dropped, including on cancellation.
-struct DisconnectGuard<'a>(&'a GatewayShared);
-
-impl Drop for DisconnectGuard<'_> {
-    fn drop(&mut self) {
-        self.0.with(|core, now| {
-            core.left_at = Some(now);
-            core.disconnected();
-        });
-        self.0.readings.lock().disconnected();
-        self.0.feature_requests.lock().session_changed(false);
-    }
 }
 
 /// Runs the session until it ends. `reach` connects a new link if the node goes silent on `link`. `better` resolves
@@ -89,7 +76,14 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     }
 
     tracing::info!(session = welcome.session, "session open with the node");
-    let _disconnect = DisconnectGuard(shared);
+    let _disconnect = DropGuard::new((), |()| {
+        shared.with(|core, now| {
+            core.left_at = Some(now);
+            core.disconnected();
+        });
+        shared.readings.lock().disconnected();
+        shared.feature_requests.lock().session_changed(false);
+    });
     shared.readings.lock().connected();
     shared.feature_requests.lock().session_changed(true);
     shared.readings_wake.notify_one();

@@ -15,7 +15,6 @@ use twin_core::event::TwinEventKind;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::to_compact;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Boot, CallNo, Floor, OutboxId, OwnerOrder, WallTime};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -30,7 +29,7 @@ use twin_transports::frames::device::{Call, CallResult};
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::server::{
     Downlink, GatewayCredential, GatewayServer, ServerHandle, ServerOptions, SessionBackend, SessionGrant,
-    SubmittedMessage, VerifiedHello,
+    VerifiedHello,
 };
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
@@ -89,13 +88,7 @@ impl TwinBackend {
         let entry = state.twins.entry(twin.clone()).or_insert_with(|| Twin::absent(twin.clone()));
         let step = entry.step(
             command.clone(),
-            StepContext {
-                now: SystemClock::new().wall(),
-                floor: Floor::new(0),
-                observed: true,
-                holder_is_offline: false,
-                open_changes: OpenChanges::NONE,
-            },
+            StepContext { observed: true, ..StepContext::new(SystemClock::new().wall(), Floor::new(0)) },
         );
         let told: Vec<Arc<dyn Downlink>> = step
             .events
@@ -130,8 +123,7 @@ impl TwinBackend {
 
     pub fn put(&self, twin: &TwinId, desired: &str) {
         let desired = twin_core::json::parse(desired.as_bytes(), "desired").unwrap();
-        let command =
-            TwinCommand::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
+        let command = TwinCommand::put(None, Value::empty_object(), desired);
         self.command(twin, command).unwrap();
     }
 
@@ -255,12 +247,6 @@ impl SessionBackend for TwinBackend {
             command = TwinCommand::State { sender, first, last, body: StateBody::Report(report.unpack()) };
         }
         reply.send(self.command(twin, command));
-    }
-
-    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
-        for SubmittedMessage { twin, command, bytes, reply } in batch {
-            self.submit(&twin, command, bytes, reply);
-        }
     }
 
     fn call_answered(&self, _: &GatewayId, result: CallResult) {

@@ -5,7 +5,6 @@ use twin_core::command::{ChangeKind, DeviceNote, Precondition, SectionChange, Tw
 use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep, FleetChangedProperty};
 use twin_core::history::Author;
 use twin_core::ids::SiteId;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Floor, WallTime};
 use twin_core::once::OwnerTime;
 use twin_core::op::Op;
@@ -132,8 +131,7 @@ fn a_caller_limited_to_a_site_can_keep_or_cancel_a_job_but_not_set_one() {
     let mut twin = Stored::registered();
     roll_out(&mut twin, job("a", "1"));
     let in_site = |command| TwinCommand::InSite { site: site(), command: Box::new(command) };
-    let put =
-        |desired| TwinCommand::Put { site: Some(site()), tags: json("{}"), desired, precondition: Precondition::None };
+    let put = |desired| TwinCommand::put(Some(site()), json("{}"), desired);
     let patch = |at, kind| {
         let desired = Some(SectionChange { at: path(at), kind });
         TwinCommand::SteerBriefly { tags: None, desired, precondition: Precondition::None }
@@ -146,13 +144,7 @@ fn a_caller_limited_to_a_site_can_keep_or_cancel_a_job_but_not_set_one() {
         assert_eq!(rule(twin.step(in_site(command)).answer.unwrap_err()), "aws-job-scope");
     }
     assert_eq!(rule(Stored::new().step(in_site(put(job("b", "1")))).answer.unwrap_err()), "aws-job-scope");
-    let context = StepContext {
-        now: WallTime::new(0),
-        floor: Floor::new(0),
-        observed: false,
-        holder_is_offline: false,
-        open_changes: OpenChanges::NONE,
-    };
+    let context = StepContext::new(WallTime::new(0), Floor::new(0));
     let by_hook = HookedTurn::new(&mut twin.twin, context, &OwnerTime::default, false).patch_desired(
         job("b", "1"),
         Author::default(),

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use twin_core::command::{CommandAnswer, MessageSender, MethodCallOutcome, Precondition, StateBody, TwinCommand};
+use twin_core::command::{CommandAnswer, MessageSender, MethodCallOutcome, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
 use twin_core::limits::{MARKS_MAX, OPEN_CALLS_MAX};
@@ -152,12 +152,7 @@ fn another_sites_gateway_is_refused() {
     let refusal = Err(Refusal::OtherSite { site: SiteId::new("store-1").unwrap() });
     assert_eq!(twin.attach(&other, 0), refusal.clone().map(|_: CommandAnswer| 0));
     assert_eq!(twin.event(&other, 1, 1), refusal);
-    let put = TwinCommand::Put {
-        site: Some(SiteId::new("store-2").unwrap()),
-        tags: json("{}"),
-        desired: json("{}"),
-        precondition: Precondition::None,
-    };
+    let put = TwinCommand::put(Some(SiteId::new("store-2").unwrap()), json("{}"), json("{}"));
     assert_eq!(twin.step(put).answer, refusal);
 }
 
@@ -231,13 +226,7 @@ fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
 #[test]
 fn the_answer_to_a_takeover_has_the_age_of_the_latest_reading() {
     let age = |twin: &mut Stored, sender: &MessageSender, saw| {
-        let attach = TwinCommand::Attach {
-            sender: sender.clone(),
-            saw: AttachmentNo::new(saw),
-            may_create: false,
-            is_new: true,
-            knows: <_>::default(),
-        };
+        let attach = TwinCommand::attach(sender.clone(), AttachmentNo::new(saw));
         let Ok(CommandAnswer::Attached { reading_age_ms, .. }) = twin.step(attach).answer else {
             panic!("not attached")
         };

@@ -92,12 +92,7 @@ impl Stored {
     }
 
     pub(crate) fn put(&mut self, tags: &str, desired: &str) -> StepResult {
-        self.step(TwinCommand::Put {
-            site: Some(SiteId::new("store-1").unwrap()),
-            tags: json(tags),
-            desired: json(desired),
-            precondition: Precondition::None,
-        })
+        self.step(TwinCommand::put(Some(SiteId::new("store-1").unwrap()), json(tags), json(desired)))
     }
 
     pub(crate) fn patch(&mut self, pointer: &str, kind: ChangeKind) -> StepResult {

@@ -260,12 +260,7 @@ fn putting_back_the_current_document_changes_nothing() {
     let mut twin = Stored::new();
     twin.put(r#"{"t": 1}"#, r#"{"a": {"b": 1, "gone": null}, "c": [null, {"d": null}]}"#).answer.unwrap();
     let document = twin.document();
-    let step = twin.step(TwinCommand::Put {
-        site: None,
-        tags: document.tags,
-        desired: document.desired,
-        precondition: Precondition::None,
-    });
+    let step = twin.step(TwinCommand::put(None, document.tags, document.desired));
     assert_matches!(step.answer, Ok(CommandAnswer::Document { created: false, .. }));
     assert!(step.changed.is_empty() && step.events.is_empty());
     assert_eq!(twin.document().steering_etag, "1-1-1");

@@ -23,13 +23,7 @@ use twin_core::value::Value;
 use act::{Act, Body, Saw, act};
 use life::{Expected, Life, gateway, outcome, relative};
 
-const CONTEXT: StepContext = StepContext {
-    now: WallTime::new(0),
-    floor: Floor::new(0),
-    observed: false,
-    holder_is_offline: false,
-    open_changes: OpenChanges::NONE,
-};
+const CONTEXT: StepContext = StepContext::new(WallTime::new(0), Floor::new(0));
 
 fn alarm(name: &str, at: i64) -> Alarm {
     Alarm { name: name.into(), severity: Severity::Major, raised_at: WallTime::new(at), payload: Value::Null }
@@ -57,9 +51,7 @@ impl Bench {
         let life = self.model.as_ref();
         let base = life.map_or(0, |life| life.base);
         Some(match act.clone() {
-            Act::Put { tags, desired } => {
-                TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }
-            }
+            Act::Put { tags, desired } => TwinCommand::put(None, tags, desired),
             Act::Patch { patch } => TwinCommand::Steer {
                 tags: None,
                 desired: Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) }),

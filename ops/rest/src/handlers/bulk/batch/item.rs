@@ -18,7 +18,7 @@ pub(crate) fn is_blank(line: &[u8]) -> bool {
 /// Whether this first line starts a JSON array or a multi-line JSON document. Such a body is refused as a whole.
 /// Otherwise its last item, which has no trailing comma, could parse as a line and be the only item applied.
 pub(crate) fn starts_multiline_json(line: &[u8]) -> bool {
-    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
+    let line = line.trim_prefix(BYTE_ORDER_MARK).trim_ascii();
     let goes_on = matches!(line.last(), Some(b'[' | b'{' | b',' | b':'));
     line.starts_with(b"[") || goes_on && json::parse(line, "the line").is_err()
 }

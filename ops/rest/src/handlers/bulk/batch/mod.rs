@@ -42,7 +42,6 @@ mod window;
 pub(crate) use item::{is_blank, not_ndjson, of_twin, parse, starts_multiline_json};
 pub(crate) use job::BadItem;
 pub(crate) use lines::{BodyLine, LineSplitter};
-pub(crate) use open::streamed;
 pub(crate) use pace::BatchPacer;
 pub(crate) use result::{BatchDone, BatchRefused};
 

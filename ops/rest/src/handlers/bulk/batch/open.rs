@@ -1,10 +1,9 @@
 //! Starts a batch of any kind: checks the request's head, spawns the batch's tasks, and returns the streaming response.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
-use actix_web::http::{StatusCode, header};
-use actix_web::web::{Bytes, Payload};
+use actix_web::http::StatusCode;
+use actix_web::web::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use tokio::sync::mpsc;
 use twin_core::trace::Span;
@@ -19,6 +18,7 @@ use crate::RestState;
 use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
 use crate::metrics::ItemCounts;
 use crate::request::body::{AcceptedContentType, NDJSON, check_content_type};
+use crate::request::document::streamed;
 use crate::request::problem::HttpProblem;
 use crate::routing::guard::audit_end;
 
@@ -54,7 +54,7 @@ pub(super) fn open(
             rounds.run(registry, queue).await;
             drop(permit);
         })));
-        return Ok(streamed(results));
+        return Ok(streamed(NDJSON, results));
     }
 
     let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
@@ -67,19 +67,5 @@ pub(super) fn open(
         batch.run().await;
         drop(permit);
     })));
-    Ok(streamed(results))
-}
-
-/// Builds an NDJSON response that streams chunks as they arrive.
-pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
-    let lines = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
-        let chunk = chunks.recv().await?;
-        Some((Ok::<_, Infallible>(chunk), chunks))
-    });
-    HttpResponse::Ok()
-        .content_type(NDJSON)
-        .insert_header((header::CACHE_CONTROL, "no-store"))
-        // Stop proxies such as nginx from buffering the lines.
-        .insert_header(("X-Accel-Buffering", "no"))
-        .streaming(lines)
+    Ok(streamed(NDJSON, results))
 }

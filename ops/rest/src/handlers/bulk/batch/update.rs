@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::history::Author;
 use twin_core::ids::TwinId;
-use twin_core::path::Path;
 use twin_core::value::Value;
 
 use super::item::{bad, key_of, of_twin, parse};
@@ -86,15 +85,8 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
     };
     let precondition = precondition.map_err(|problem| bad(&twin, problem.at("/ifMatch")))?;
     let key = key_of(&twin, &mut given)?;
-    let mut change = |name: &str| {
-        given.remove(name).map(|value| SectionChange {
-            at: Path::root(),
-            // In a merge patch, null means removal. Removing a section leaves it empty.
-            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
-        })
-    };
-    let tags = change("tags");
-    let desired = change("desired");
+    let [tags, desired] =
+        ["tags", "desired"].map(|name| given.remove(name).map(without_reserved).map(SectionChange::merge_patch));
     let remarks = BatchItemRemarks { ignored, ..BatchItemRemarks::default() };
     Ok(ParsedItem { twin, command: once(TwinCommand::SteerBriefly { tags, desired, precondition }, key), remarks })
 }

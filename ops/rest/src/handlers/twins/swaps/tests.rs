@@ -8,7 +8,6 @@ use futures_util::FutureExt as _;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::json::parse;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Floor, WallTime};
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Value};
@@ -85,13 +84,7 @@ impl Memory {
     }
 
     fn apply(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
-        let context = StepContext {
-            now: WallTime::new(1),
-            floor: Floor::new(self.floor.replace(self.floor.get() + 100)),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(WallTime::new(1), Floor::new(self.floor.replace(self.floor.get() + 100)));
         let mut twins = self.twins.borrow_mut();
         let twin = twins.entry(twin.clone()).or_insert_with(|| Twin::absent(twin.clone()));
         took_effect(twin.step(command, context).answer.err())

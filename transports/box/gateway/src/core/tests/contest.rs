@@ -7,7 +7,6 @@ use twin_core::command::{CommandAnswer, MessageSender, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::to_compact;
-use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Floor, WallTime};
 use twin_core::op::Op;
 use twin_core::refusal::Refusal;
@@ -51,13 +50,7 @@ impl Site {
     /// Runs a command on the twin. If the command takes the device away from a gateway, that gateway is notified
     /// immediately.
     fn step(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
-        let context = StepContext {
-            now: self.now,
-            floor: Floor::new(0),
-            observed: false,
-            holder_is_offline: false,
-            open_changes: OpenChanges::NONE,
-        };
+        let context = StepContext::new(self.now, Floor::new(0));
         let StepResult { answer, events, .. } = self.twin.step(command, context);
         for event in events {
             if let TwinEventKind::Attached { gateway, attachment, before: Some(before) } = event.kind {
