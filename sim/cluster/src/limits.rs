@@ -55,8 +55,8 @@ pub(crate) const BULK_PAUSE: Duration = Duration::from_millis(75);
 /// Longest time without an acknowledged write while one node is sick. A leader needs 10 s to notice that its disk
 /// hangs, and a client waits up to 10 s for the response to a request that is stuck there.
 pub(crate) const WRITE_GAP_MAX: Duration = Duration::from_secs(25);
-/// Bytes by which a healthy node's state file may exceed twice its earlier size, since it grows by doubling. They hold
-/// the pages that are replaced during the 10 s until a stalled snapshot is given up.
+/// Bytes by which the used part of a healthy node's state file may grow. They hold the pages that are replaced during
+/// the 10 s until a stalled snapshot or backup is given up: nearly 1 MB a second with all workloads.
 pub(crate) const STATE_GROWTH_BYTES_MAX: u64 = 12 << 20;
 /// Maximum number of backups that a run restores. Each needs its own node.
 pub(crate) const BACKUPS_MAX: usize = 2;

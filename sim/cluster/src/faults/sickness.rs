@@ -84,7 +84,8 @@ impl Sickness {
 
         for node in healthy {
             let bytes = state_bytes(world, node);
-            check(FILES_STAY_SMALL, bytes <= 2 * bytes_before + STATE_GROWTH_BYTES_MAX, || {
+            // The file grows by doubling.
+            check(FILES_STAY_SMALL, bytes <= 2 * (bytes_before + STATE_GROWTH_BYTES_MAX), || {
                 format!("state.redb of {} has grown from {bytes_before} to {bytes} bytes", world.node(node).name())
             });
         }
