@@ -52,12 +52,7 @@ impl RawGatewaySession {
         let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX);
         let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX);
 
-        let hello = Hello {
-            nonce: rand::random(),
-            boot_nonce: run.boot_nonce,
-            agent,
-            ..Hello::new(credentials, run.outbox, run.boot)
-        };
+        let hello = Hello { agent, ..Hello::new(credentials, rand::random(), run.outbox, run.boot, run.boot_nonce) };
         writer.put(&Open { class: StreamClass::Control }.into())?;
         writer.put(&hello.clone().into())?;
         writer.flush().await?;

@@ -93,12 +93,7 @@ pub struct RawGateway {
 
 /// The `Hello` of a gateway's first boot, with an outbox id derived from `outbox`.
 pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
-    Hello {
-        nonce: [7; 16],
-        boot_nonce: [2; 16],
-        agent: "by hand".into(),
-        ..Hello::new(credentials, OutboxId([outbox; 16]), Boot::new(1))
-    }
+    Hello { agent: "by hand".into(), ..Hello::new(credentials, [7; 16], OutboxId([outbox; 16]), Boot::new(1), [2; 16]) }
 }
 
 impl RawGateway {

@@ -79,17 +79,17 @@ record! {
 }
 
 impl Hello {
-    /// The first message of a gateway without credit, certificate or LAN. The caller sets the nonces.
-    pub fn new(credentials: &Credentials, outbox: OutboxId, boot: Boot) -> Self {
+    /// The first message of a gateway without credit, certificate or LAN.
+    pub fn new(credentials: &Credentials, nonce: [u8; 16], outbox: OutboxId, boot: Boot, boot_nonce: [u8; 16]) -> Self {
         Self {
             protocol: PROTOCOL_VERSION,
             site: credentials.site.clone(),
             name: credentials.name.clone(),
             product_key: credentials.product_key.clone(),
-            nonce: [0; 16],
+            nonce,
             outbox,
             boot,
-            boot_nonce: [0; 16],
+            boot_nonce,
             agent: String::new(),
             desired_many: true,
             credit: false,

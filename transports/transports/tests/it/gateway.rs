@@ -24,12 +24,7 @@ pub(crate) struct Gateway {
 }
 
 pub(crate) fn hello(credentials: &Credentials) -> Hello {
-    Hello {
-        nonce: [7; 16],
-        boot_nonce: [2; 16],
-        agent: "test".into(),
-        ..Hello::new(credentials, OutboxId([1; 16]), Boot::new(1))
-    }
+    Hello { agent: "test".into(), ..Hello::new(credentials, [7; 16], OutboxId([1; 16]), Boot::new(1), [2; 16]) }
 }
 
 impl Gateway {

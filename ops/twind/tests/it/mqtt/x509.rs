@@ -95,8 +95,7 @@ fn version_1_certificate_authenticates_only_with_its_private_key() {
     let [key, other_key] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let der = version_1(&key);
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(&der));
-    let body =
-        node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(json!({"id": "lamp-7", "certificate": pem})));
+    node.twind.expect(200, "POST", "sites/default/mqtt-devices", Some(json!({"id": "lamp-7", "certificate": pem})));
     let config = |version, key: &KeyPair| {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();

@@ -39,14 +39,18 @@ pub(crate) async fn handshake(
 ) -> Result<ControlStream, SessionEnd> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await?;
     let hello = Hello {
-        nonce: random_array(entropy).map_err(SessionEnd::failed)?,
-        boot_nonce: run.boot_nonce,
         agent: agent.to_owned(),
         credit: true,
         by_certificate: credentials.identity.certificate().is_some(),
         lan: lan.map(ToOwned::to_owned),
         follows_outage: run.follows_outage,
-        ..Hello::new(credentials, run.outbox, run.boot)
+        ..Hello::new(
+            credentials,
+            random_array(entropy).map_err(SessionEnd::failed)?,
+            run.outbox,
+            run.boot,
+            run.boot_nonce,
+        )
     };
     writer.put(&hello.clone().into())?;
     writer.flush().await?;
