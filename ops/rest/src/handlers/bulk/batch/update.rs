@@ -94,7 +94,9 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use twin_core::command::ChangeKind;
     use twin_core::json;
+    use twin_core::path::Path;
 
     fn bad_line(line: &str) -> (Option<String>, u16, &'static str, Option<String>) {
         let BadItem { id, problem } = read(line.as_bytes()).unwrap_err();
