@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::automation::allowing;
 use crate::temp_node::TempNode;
 
 const METHODS: [&str; 5] = ["get", "put", "patch", "delete", "post"];
@@ -110,7 +111,7 @@ fn listed<'a>(problem: &'a Value, introduction: &str) -> BTreeSet<&'a str> {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_json_body_accepts_exactly_its_described_members() {
-    let world = TempNode::start().await;
+    let world = TempNode::start_with(|options| allowing(([127, 0, 0, 1], 9).into(), options)).await;
     let client = world.client();
     client.put("sites/x", json!({})).expect(201);
     client.put("twins/x", json!({})).expect(201);
@@ -125,10 +126,10 @@ async fn a_json_body_accepts_exactly_its_described_members() {
             assert_eq!(is_required, reference != Some("#/components/schemas/NoteInput"), "{method} {path}");
             let Some(described) = schema["properties"].as_object() else { continue };
 
-            // A sink's format is read before its other members.
+            // A sink's format and URL are read before its other members.
             let mut body = json!({"zzz": 1});
             if described.contains_key("format") {
-                body = json!({"zzz": 1, "format": "webhook"});
+                body = json!({"zzz": 1, "format": "webhook", "url": "http://127.0.0.1:9/"});
             }
             let real = path.replace("{id}", "x").replace("{name}", "x");
             let headers = [("content-type", "application/json")];
