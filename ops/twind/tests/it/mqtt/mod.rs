@@ -91,9 +91,11 @@ impl Node {
 
     /// Kills the node and restarts it with the same address and directory.
     pub fn kill_and_start(self) -> Self {
-        let Self { twind, host, dir } = self;
-        twind.kill();
-        Self::start_at(&dir, host, &[])
+        let Self { mut twind, host, dir } = self;
+        twind.kill_in_place();
+        let mut node = Self::start_at(&dir, host, &[]);
+        node.twind.temporary = twind.temporary;
+        node
     }
 
     /// Registers a device and returns its key.
@@ -129,8 +131,7 @@ impl Node {
 
     /// The security entries of the audit log, newest first.
     pub fn security(&self) -> String {
-        let audit = self.twind.expect(200, "GET", "audit?kind=security", None);
-        audit.to_string()
+        self.twind.expect(200, "GET", "audit?kind=security", None).to_string()
     }
 
     pub fn twin(&self, device: &str) -> serde_json::Value {
