@@ -3,7 +3,7 @@
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_storage::consensus::Entry;
 use twin_storage::consensus::openraft;
-use twin_storage::limits::LOG_PURGE_BYTES;
+use twin_storage::limits::{LOG_PURGE_BYTES, SCAN_ROWS_MAX};
 use twin_storage::{Family, GroupStores, OpenedFiles};
 
 use crate::world::{CELL, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, log_id, open, options, put};
@@ -53,6 +53,21 @@ async fn a_dropped_storage_can_be_opened_again_at_once() {
     let state = storage.group(CELL).log.get_log_state().await.expect("readable");
     assert_eq!(state.last_log_id, Some(log_id(1, 0)));
     drop(reader);
+}
+
+#[tokio::test]
+async fn rows_beyond_one_page_are_read_after_a_restart() {
+    let (directory, storage) = fresh();
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
+    let keys: Vec<String> = (0..=SCAN_ROWS_MAX).map(|at| format!("{at:05}")).collect();
+    let entries = vec![barrier(1, 0, 0), batch(1, 1, 1, keys.iter().map(|key| put(key, "1")).collect())];
+    append(&mut log, entries.clone()).await;
+    apply(&mut state_machine, entries).await;
+    storage.shutdown().expect("the disk works");
+
+    let storage = open(directory.path());
+    let reader = storage.reader().group(CELL).expect("it is open");
+    assert!(reader.rows(Family::TwinHot, b"").map(|row| row.expect("readable").0).eq(keys));
 }
 
 #[tokio::test]
