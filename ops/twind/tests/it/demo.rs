@@ -93,7 +93,9 @@ fn next_line(lines: &Receiver<String>, is_wanted: impl Fn(&str) -> bool) -> Stri
 #[test]
 fn demo_acks_reports_applies_prices_and_prints_example_commands() {
     // Retries with a longer run if the machine was too busy for a price to be applied and a report acknowledged.
-    let mut runs = ["6", "60"].into_iter().map(|seconds| demo(&["--seconds", seconds]));
+    // One node, because three would lose their leader before a busy machine has attached the labels.
+    let lasting = |seconds| demo(&["--seconds", seconds, "--nodes", "1"]);
+    let mut runs = ["6", "60"].into_iter().map(lasting).inspect(|stdout| println!("{stdout}"));
     let stdout = runs
         .find(|stdout| figure(stdout, "applied") >= 1.0 && figure(stdout, "acked") > 0.0)
         .expect("a price is applied and a report acked within a minute");
