@@ -14,6 +14,7 @@ mod parser;
 mod patch;
 mod patterns;
 mod payload;
+mod repeated_keys;
 mod storable;
 mod template;
 mod validity;

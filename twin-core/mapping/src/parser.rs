@@ -1,8 +1,8 @@
 //! The shared parser for all device messages. Also accepts the malformed JSON that firmware prints, and JSON that a
 //! webhook has wrapped in a string or a form field.
 //!
-//! **Invariant:** valid JSON keeps its meaning, except that a string that holds a whole message is unwrapped. No repair
-//! changes a number.
+//! **Invariant:** valid JSON keeps its meaning, except that a string that holds a whole message is unwrapped, and a key
+//! with different values becomes unreadable. No repair changes a number.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -12,6 +12,7 @@ use serde_json::Value;
 use twin_text::decode_text;
 
 use crate::payload::{is_non_finite, parse_number};
+use crate::repeated_keys::Combined;
 
 /// Parses a message. Returns `None` if it is not JSON and cannot be repaired.
 pub fn parse_message(bytes: &[u8]) -> Option<Value> {
@@ -45,10 +46,11 @@ fn is_container(value: &Value) -> bool {
 
 /// Parses JSON, repairing it if necessary. Several concatenated objects become an array.
 fn parse(text: &str) -> Option<Value> {
-    serde_json::from_str(text).ok().or_else(|| {
+    serde_json::from_str(text).ok().map(|Combined(value)| value).or_else(|| {
         let repaired = repair(text);
+        let values = serde_json::Deserializer::from_str(&repaired).into_iter();
         let mut values: Vec<Value> =
-            serde_json::Deserializer::from_str(&repaired).into_iter().collect::<Result<_, _>>().ok()?;
+            values.map(|value| value.ok().map(|Combined(value)| value)).collect::<Option<_>>()?;
         if values.len() > 1 { values.iter().all(Value::is_object).then(|| values.into()) } else { values.pop() }
     })
 }
@@ -100,6 +102,7 @@ fn repair(text: &str) -> String {
 fn copy_string(text: &str, quote: char, json: &mut String) -> usize {
     json.push('"');
     let mut is_escaped = false;
+    let mut valid_until = 0;
 
     for (at, c) in text.char_indices().skip(1) {
         match c {
@@ -110,13 +113,29 @@ fn copy_string(text: &str, quote: char, json: &mut String) -> usize {
             '"' if !is_escaped => json.push_str("\\\""),
             '\'' if is_escaped => json.replace_range(json.len() - 1.., "'"),
             ..' ' => _ = write!(json, "\\u{:04x}", u32::from(c)),
-            // Treat the backslash of an unknown escape, as in a Windows path, as a literal backslash.
-            _ if is_escaped && !"\"\\/bfnrtu".contains(c) => json.extend(['\\', c]),
+            'u' if is_escaped && at < valid_until => json.push(c),
+            'u' if is_escaped && let Some(length) = unicode_escape_length(&text[at - 1..]) => {
+                valid_until = at - 1 + length;
+                json.push(c);
+            }
+            // Treat the backslash of an invalid escape, as in a Windows path or half a surrogate pair, as a literal
+            // backslash.
+            _ if is_escaped && !"\"\\/bfnrt".contains(c) => json.extend(['\\', c]),
             _ => json.push(c),
         }
         is_escaped = c == '\\' && !is_escaped;
     }
     text.len()
+}
+
+/// The length of the `\u` escape, or pair of escapes, at the start of `text`; `None` if it encodes no character.
+fn unicode_escape_length(text: &str) -> Option<usize> {
+    let unit = |at: usize| {
+        let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;
+        u16::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
+    };
+    let character = char::decode_utf16([0, 6].into_iter().map_while(unit)).next()?.ok()?;
+    Some(6 * character.len_utf16())
 }
 
 /// Converts an unquoted word to JSON: a number such as `+5` or `05.`, a JSON or Python constant, or otherwise a string
@@ -151,6 +170,30 @@ mod tests {
             ("-inf", json!("-inf")),
             (r#""5""#, json!("5")),
         ] {
+            assert_eq!(parse_message(text.as_bytes()), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_escape_stays_text_beside_the_other_values() {
+        for (literal, expected) in [
+            (r"Dairy \ud83e", r"Dairy \ud83e"),
+            (r"\udcb0C \u00b0C", r"\udcb0C °C"),
+            (r"\ud83e\ud83e\udd5b\udd5b", r"\ud83e🥛\udd5b"),
+            (r"C:\users\u+123\u12", r"C:\users\u+123\u12"),
+            (r"\\ud83e\udd5b", r"\ud83e\udd5b"),
+        ] {
+            let text = format!(r#"{{"name": "{literal}", "t": 13.5}}"#);
+            assert_eq!(parse_message(text.as_bytes()), Some(json!({"name": expected, "t": 13.5})), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_key_keeps_only_the_values_that_agree() {
+        for end in ["}", ",}"] {
+            let text =
+                format!(r#"{{"t": 15, "t": 4, "t": 15, "b": 9, "b": 9.0, "a": {{"x": 1}}, "a": {{"y": 2}}{end}"#);
+            let expected = json!({"t": {"$conflictingValues": [15, 4]}, "b": 9, "a": {"x": 1, "y": 2}});
             assert_eq!(parse_message(text.as_bytes()), Some(expected), "{text}");
         }
     }

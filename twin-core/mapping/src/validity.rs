@@ -8,6 +8,7 @@ use twin_core::path::Path;
 use crate::patch::is_same;
 use crate::patterns::Patterns;
 use crate::payload::is_non_finite;
+use crate::repeated_keys::is_conflict;
 
 /// The reason for a [`Gap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,8 +19,8 @@ pub enum GapKind {
     Invalid,
     /// A null. It is a fault only if the property was previously a number.
     Null,
-    /// A payload that is not JSON, or a value that a twin cannot store. As with a null, it is a fault only if the
-    /// property is numeric.
+    /// A payload that is not JSON, a key with different values, or a value that a twin cannot store. As with a null, it
+    /// is a fault only if the property is numeric.
     Unreadable,
 }
 
@@ -74,7 +75,9 @@ impl Validity {
         let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|number| number.is_finite());
         let is_listed = |raw: &Value| is_same(raw, value) || number.is_some() && raw.as_f64() == number;
         let is_left = |range: &&RangeInclusive<f64>| number.is_some_and(|number| !range.contains(&number));
-        if matching(&self.invalid, path).flatten().flatten().any(is_listed) {
+        if is_conflict(value) {
+            gap(GapKind::Unreadable, "the message has this key twice, with different values".to_owned())
+        } else if matching(&self.invalid, path).flatten().flatten().any(is_listed) {
             let kind = if number.is_some() { GapKind::InvalidNumber } else { GapKind::Invalid };
             gap(kind, format!("the device reports {value}, which the map lists as invalid"))
         } else if let Some(range) = matching(&self.valid, path).find(is_left) {
