@@ -23,6 +23,7 @@ use twin_mapping::{
 };
 
 use super::behaviour::TwinBehaviour;
+use super::calibration::offsets;
 use super::cause::Report;
 use super::history::LateReadings;
 use super::readings::Readings;
@@ -30,7 +31,6 @@ use super::rules::Rules;
 use super::turn::Turn;
 use super::watch::{Watch, precision_ms};
 use crate::agenda::DeviceWatch;
-use crate::definitions::APPLIED_TAG;
 use crate::fields::TwinFields;
 use crate::limits::{BLOCK_BYTES, MESSAGE_BYTES_MAX, MESSAGE_EFFECTS_BYTES, READING_ROW_BYTES};
 
@@ -125,7 +125,8 @@ impl DeviceMessages<'_, '_, '_> {
         let mut watch = self.watch.device_watch();
         let mut errors = Vec::new();
         let message = message.map_err(|error| errors.push(error));
-        let mut samples = message.map_or_default(|message| message.samples(map, &offsets(self.turn), &mut errors));
+        let offsets = offsets(self.turn.hooked.twin());
+        let mut samples = message.map_or_default(|message| message.samples(map, &offsets, &mut errors));
 
         let surplus = samples.len() - readings_that_fit(self.turn, &samples);
         let too_many = "the list has more readings than one message can store: send shorter lists";
@@ -213,13 +214,6 @@ impl DeviceMessages<'_, '_, '_> {
         self.turn.is_approximate = false;
         Ok(())
     }
-}
-
-/// The calibration offsets from the device's row in a configuration folder.
-fn offsets(turn: &Turn<'_, '_>) -> Offsets {
-    let stored = turn.hooked.twin().tags().and_then(|tags| tags.get(&Path::from_keys([APPLIED_TAG, "offset"])));
-    let members = stored.iter().filter_map(Value::as_object).flatten();
-    Offsets(members.filter_map(|(property, offset)| Some((property.to_string(), offset.as_f64()?))).collect())
 }
 
 /// The site's time, rounded up, so that most messages without a timestamp do not change the agenda.

@@ -31,6 +31,7 @@ mod adjustments;
 mod alarms;
 mod availability;
 mod behaviour;
+mod calibration;
 mod calls;
 mod cause;
 mod edits;

@@ -19,6 +19,7 @@ use twin_core::value::{Members, Value};
 use twin_core::will::{WillChange, WillMessage};
 
 use super::availability::{DeclaredTimes, is_polled};
+use super::calibration::calibrate_direct_report;
 use super::cause::{Cause, Report};
 use super::effects::{Effects, Environment};
 use super::held::Holds;
@@ -181,6 +182,9 @@ impl TwinAutomation {
         let is_recorded = self.definitions.keeps_record() && (is_delete || may_write_tags(&command));
         let before = is_recorded.then(|| self.before_write(&command, hooked.twin()));
         let mut command = self.without_retained_rule_values(command);
+        if self.select(hooked.twin()).is_some() && self.selection.messages.is_some() {
+            calibrate_direct_report(&mut command, hooked.twin());
+        }
         let screening = self.screen_report(&mut command, hooked, environment);
         let cause = self.cause_of(&command, hooked.twin());
         let outbox = matches!(command, TwinCommand::Attach { .. }).then(|| hooked.twin().outbox());

@@ -5,10 +5,11 @@ use std::assert_matches;
 use twin_automation::limits::MAILBOX_BYTES_MAX;
 use twin_automation::{DefinitionKind, DefinitionSet, Ingested, TwinRequest, TwinResponse};
 use twin_core::availability::AvailabilityState;
-use twin_core::command::{MessageSender, TwinCommand};
+use twin_core::command::{MessageSender, SectionChange, StateBody, TwinCommand};
 use twin_core::ids::GatewayId;
 use twin_core::json::JsonText;
-use twin_core::numbers::{Boot, Stay};
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::payload::Payload;
 
 use crate::fridge::{EPOCH_S, Fridge, json, name, sender};
@@ -141,6 +142,38 @@ fn the_offset_of_a_devices_row_is_added_to_its_messages() {
     post(&mut fridge, r#"{"t": 7.7, "b": 90}"#);
     assert_eq!([fridge.reported("/temperature"), fridge.reported("/battery")], ["8.1", "90"]);
     assert_eq!(fridge.open_alarms(), ["warm"]);
+}
+
+#[test]
+fn the_offset_is_added_to_a_direct_report_but_not_to_a_gateways() {
+    let mut fridge = probe("");
+    fridge.retag(r#"{"lastApplied": {"offset": {"temperature": 0.4}}}"#);
+    let sender = connect(&mut fridge, 1);
+    let body = StateBody::Report(ops_of_patch(json(r#"{"temperature": 7.7, "battery": 90}"#)));
+    fridge.turn(TwinCommand::State { sender, first: Seq::new(1), last: Seq::new(1), body }).unwrap();
+    assert_eq!([fridge.reported("/temperature"), fridge.reported("/battery")], ["8.1", "90"]);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
+
+    let reported = Some(SectionChange::merge_patch(json(r#"{"temperature": 4.1}"#)));
+    let site = fridge.twin.site().unwrap().clone();
+    fridge
+        .turn(TwinCommand::ChangeBoth { site, may_create: false, desired: None, reported, state_version: None })
+        .unwrap();
+    assert_eq!(fridge.reported("/temperature"), "4.5");
+
+    let mut fridge = Fridge::with_definitions(fridge.set.clone());
+    fridge.retag(r#"{"lastApplied": {"offset": {"temperature": 0.4}}}"#);
+    fridge.report(4);
+    assert_eq!(fridge.reported("/temperature"), "4");
+}
+
+#[test]
+fn a_key_with_two_values_ends_no_alarm_and_spares_the_other_keys() {
+    let mut fridge = probe("");
+    post(&mut fridge, r#"{"t": 15}"#);
+    post(&mut fridge, r#"{"t": 15, "b": 80, "t": 4}"#);
+    assert_eq!((fridge.open_alarms(), unknown(&fridge)), (vec!["warm"], vec!["/temperature".to_owned()]));
+    assert_eq!(fridge.reported("/battery"), "80");
 }
 
 #[test]
