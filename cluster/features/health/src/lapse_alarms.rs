@@ -25,16 +25,16 @@ use crate::evidence::{Auditor, Sites, TWIN_ROWS};
 use crate::feature::Health;
 use crate::lapse_timers::{LapseFacts, Timer, Timers};
 use crate::lapses::alarm_name;
-use crate::limits::{AUDIT_INTERVAL, AUDIT_OVERDUE, AUDIT_RETRY, DIRECT_GRACE, LAPSE_SITES_AT_ONCE};
+use crate::limits::{AUDIT_INTERVAL, AUDIT_OVERDUE, AUDIT_RETRY, LAPSE_SITES_AT_ONCE};
 
 const ROW: RowType = RowType::SITE_LAPSES;
 
 type SiteTimers = BTreeMap<LapseCause, Timers>;
 
-/// Runs the audit loop until the leadership ends. `begun` is the monotonic time at which the leadership began.
-pub(crate) async fn run(health: &Health, begun: Duration) {
+/// Runs the audit loop until the leadership ends.
+pub(crate) async fn run(health: &Health) {
     let speedup = health.cell.settings::<AutomationSettings>().delivery_speedup.unwrap_or(1);
-    let mut follower = Follower { health, speedup, settled_at: begun + DIRECT_GRACE / speedup, followed: None };
+    let mut follower = Follower { health, speedup, followed: None };
     let mut pause = AUDIT_RETRY;
     while health.cell.pause(pause).await {
         pause = follower.interval();
@@ -47,8 +47,6 @@ pub(crate) async fn run(health: &Health, begun: Duration) {
 struct Follower<'a> {
     health: &'a Health,
     speedup: u32,
-    /// Before this monotonic time, gateways and devices may still be reconnecting.
-    settled_at: Duration,
     followed: Option<Arc<CellAudit>>,
 }
 
@@ -78,7 +76,7 @@ impl Follower<'_> {
         let mut passes = Vec::new();
         for (site, audited) in &audit.sites {
             if stored.contains(site) || audited.may_alarm() {
-                passes.push(self.follow_site(site, audited, audit.begun >= self.settled_at));
+                passes.push(self.follow_site(site, audited));
             }
         }
         let outcomes: Vec<_> = stream::iter(passes).buffer_unordered(LAPSE_SITES_AT_ONCE).collect().await;
@@ -87,12 +85,7 @@ impl Follower<'_> {
 
     /// Updates one site's timers and alarms. Skips a site that is moving, or has moved since the audit began; the next
     /// audit covers it.
-    async fn follow_site(
-        &self,
-        site: &SiteId,
-        audited: &AuditedSite,
-        is_settled: bool,
-    ) -> Result<Option<String>, Refusal> {
+    async fn follow_site(&self, site: &SiteId, audited: &AuditedSite) -> Result<Option<String>, Refusal> {
         let cell = &self.health.cell;
         if cell.check_site_is_open(site).is_err() {
             return Ok(None);
@@ -116,7 +109,6 @@ impl Follower<'_> {
             now: automation.site_time(site)?,
             wall: cell.clock().wall(),
             speedup: self.speedup.into(),
-            is_settled,
             muted: &mutes.iter().filter_map(|mute| mute.twin.clone()).collect(),
             alarms: &alarms,
         };

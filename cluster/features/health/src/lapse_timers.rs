@@ -50,8 +50,6 @@ pub(crate) struct LapseFacts<'a> {
     pub(crate) wall: WallTime,
     /// The factor by which a simulation shortens the delays.
     pub(crate) speedup: u64,
-    /// Gateways and devices have had the time to reconnect after a failover.
-    pub(crate) is_settled: bool,
     pub(crate) muted: &'a BTreeSet<TwinId>,
     /// The site's open alarms, ordered by twin.
     pub(crate) alarms: &'a [(Option<TwinId>, Alarm)],
@@ -73,6 +71,9 @@ pub(crate) struct Decision {
 }
 
 /// The minimum duration of a lapse before its alarm opens. Two audits must also have found the lapse.
+///
+/// The delay also lets gateways reconnect after a failover. A further grace period would let a node that restarts often
+/// hide an outage.
 const fn delay_ms(cause: LapseCause) -> u64 {
     match cause {
         LapseCause::Pending => UNHEARD_MS_MAX,
@@ -134,7 +135,6 @@ impl Timers {
         let found = facts.unwatched(cause);
         let has_grown =
             found.iter().map(|found| found.count).sum::<u64>() > before.iter().map(|timer| timer.count).sum();
-        let is_decided = facts.is_settled || !matches!(cause, LapseCause::Offline | LapseCause::Unserved);
 
         let mut decision = Decision::default();
         let mut due = Vec::new();
@@ -166,7 +166,7 @@ impl Timers {
             let wait_ms =
                 found.stake.delay_ms.unwrap_or(delay_ms(cause)) + if is_expected { SYSTEM_ALARM_WAIT_MS } else { 0 };
             decision.is_waiting |= !is_told;
-            if is_told || is_decided && earlier.is_some() && facts.elapsed_ms(since) >= wait_ms {
+            if is_told || earlier.is_some() && facts.elapsed_ms(since) >= wait_ms {
                 due.push((at, found));
             }
         }

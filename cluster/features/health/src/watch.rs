@@ -51,7 +51,7 @@ impl Driver for Watch {
         } else if *job == DIRECT_JOB {
             return crate::direct::run(&self.health).await;
         } else if *job == AUDIT_JOB {
-            return crate::lapse_alarms::run(&self.health, self.begun).await;
+            return crate::lapse_alarms::run(&self.health).await;
         }
         let mut took = Duration::ZERO;
         let mut faulty_since = BTreeMap::new();

@@ -10,7 +10,6 @@ struct Site {
     cause: LapseCause,
     timers: Timers,
     minute: u64,
-    settled_from: u64,
     muted: BTreeSet<TwinId>,
     system_alarm: Option<SystemAlarm>,
     delay_ms: Option<u64>,
@@ -27,7 +26,6 @@ impl Site {
             cause,
             timers: Timers::default(),
             minute: 0,
-            settled_from: 0,
             muted: BTreeSet::new(),
             system_alarm: None,
             delay_ms: None,
@@ -63,7 +61,6 @@ impl Site {
                 now: SiteTime::START.plus(self.minute * 60_000),
                 wall: self.wall(),
                 speedup: 1,
-                is_settled: self.minute >= self.settled_from,
                 muted: &self.muted,
                 alarms: &self.others.iter().chain(&self.open).map(|alarm| (None, alarm.clone())).collect::<Vec<_>>(),
             };
@@ -138,14 +135,6 @@ fn an_outage_neither_resets_nor_ends_another_lapse() {
     let mut site = Site::new(Unknown);
     let log = [Unknown, Offline].repeat(4).into_iter().flat_map(|cause| site.audit(3, cause, &["fridge"]));
     assert_eq!(log.collect::<Vec<_>>(), ["6: critical fridge"]);
-}
-
-#[test]
-fn connections_are_undecided_after_a_failover() {
-    let mut site = Site { settled_from: 9, ..Site::new(Offline) };
-    assert_eq!(site.audit(20, Offline, &["fridge"]), ["9: critical fridge"]);
-    site.settled_from = 25;
-    assert_eq!(site.audit(20, Offline, &["fridge"]), NOTHING);
 }
 
 #[test]
