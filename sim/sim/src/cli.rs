@@ -229,9 +229,10 @@ pub(crate) struct ReplayArgs {
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
     /// Use each row's timestamp (RFC 3339, UTC if it has no offset, or Unix seconds) as its time in rules, series and
-    /// sinks. Rows whose timestamp is in another format, before 2020 or more than five minutes ahead get the current
-    /// time instead, and their number is reported
-    #[arg(long)]
+    /// sinks. A date in another format is refused. Rows without a date, before 2020 or more than five minutes ahead get
+    /// the current time, and their number is reported. With `=false`, all rows get the current time
+    #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true)]
     use_timestamps: bool,
     /// LAN address on which this gateway relays the connections of the site's other gateways
     #[arg(long, value_name = "HOST:PORT")]

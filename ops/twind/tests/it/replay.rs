@@ -73,14 +73,21 @@ fn replay_applies_each_row_and_second_run_sends_nothing() {
     assert!(twin["properties"]["reported"]["timestamp"].is_string());
     assert_eq!(twin["site"], "store-1");
 
-    for (device, flags) in [("undated", &[][..]), ("dated", &["--use-timestamps"])] {
+    for (device, flags) in
+        [("undated", &["--use-timestamps=false"][..]), ("dated", &[]), ("flagged", &["--use-timestamps"])]
+    {
         let file = format!("{device}.csv");
         let simulator = Simulator::new(&node, "store-1", device);
         simulator.recording(&file, "timestamp,value\n2024-01-02T03:04:05Z,1\n");
         assert_eq!(simulator.replay(&[&[file.as_str()], flags].concat()).code, Some(0));
         let (_, twin) = node.request("GET", &format!("twins/{device}"), None);
-        assert_eq!(twin["lastActivityTime"].as_str().unwrap().starts_with("2024-01-02"), device == "dated", "{twin}");
+        assert_eq!(twin["lastActivityTime"].as_str().unwrap().starts_with("2024-01-02"), device != "undated", "{twin}");
     }
+
+    simulator.recording("logger.csv", "timestamp,value\n05.01.2027 10:00,1\n");
+    let refused = simulator.replay(&["logger.csv"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("line 2: \"05.01.2027 10:00\""), "{}", refused.stderr);
+    assert_eq!(node.request("GET", "twins/logger", None).0, 404);
     node.kill();
 }
 

@@ -29,6 +29,8 @@ pub struct Recording {
     beginnings: Vec<u64>,
     /// See [`super::columns::RecordingColumns::first_mark`].
     first_mark: Option<u64>,
+    /// The line and text of the first date that cannot be parsed.
+    unreadable_date: Option<(u64, String)>,
 }
 
 impl Recording {
@@ -48,7 +50,9 @@ impl Recording {
     fn read_through(path: &Path, device: TwinId, form: Arc<RecordingFormat>) -> Result<Self, RecordingError> {
         let mut rows = Rows::open(path, &form)?;
         let mut beginnings = vec![rows.mark()];
+        let mut unreadable_date = None;
         while let Some(row) = rows.next().transpose()? {
+            unreadable_date = unreadable_date.or_else(|| Some((row.line, row.unreadable_date()?.to_owned())));
             // A torn (unterminated) row is excluded, since its mark may change once the row is complete.
             if row.number <= BEGINNING_ROWS_MAX && !row.is_torn {
                 beginnings.push(rows.mark());
@@ -65,7 +69,14 @@ impl Recording {
             left: rows.left().map(Wrong::to_string),
             beginnings,
             first_mark: rows.first_mark(),
+            unreadable_date,
         })
+    }
+
+    /// Refuses a date that cannot be parsed, whose row would count as a current reading.
+    pub(super) fn check_dates(&self) -> Result<(), RecordingError> {
+        let Some((line, date)) = self.unreadable_date.clone() else { return Ok(()) };
+        Err(RecordingError::new(&self.path, Wrong::Date { line, date }))
     }
 
     /// Rereads a newest-first recording in file order, to match a position that was stored in that order. Returns

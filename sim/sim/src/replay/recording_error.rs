@@ -69,6 +69,16 @@ pub enum Wrong {
         /// The line.
         line: u64,
     },
+    /// A date is in an unknown format.
+    #[error(
+        "line {line}: {date:?} is not a time such as 2027-01-05 10:00:00; convert the column, or add --use-timestamps=false to date all rows now"
+    )]
+    Date {
+        /// The line.
+        line: u64,
+        /// The timestamp's cell.
+        date: String,
+    },
     /// A row is not valid UTF-8.
     #[error("line {line}: not UTF-8")]
     NotText {

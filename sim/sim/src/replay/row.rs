@@ -6,6 +6,7 @@ use twin_core::time_text::parse_time;
 use twin_core::value::Value;
 
 use super::columns::TIMESTAMP;
+use super::times::resembles_date;
 
 /// The report made from one row.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,9 +24,18 @@ pub struct Row {
 }
 
 impl Row {
+    fn timestamp(&self) -> Option<&str> {
+        Some(self.reported.as_object()?.get(TIMESTAMP)?.as_str()?.trim())
+    }
+
+    /// The row's timestamp, if it resembles a date but cannot be parsed.
+    pub(super) fn unreadable_date(&self) -> Option<&str> {
+        self.timestamp().filter(|text| !self.is_torn && self.time().is_none() && resembles_date(text))
+    }
+
     /// Parses the row's timestamp, if it is in RFC 3339 format or in Unix seconds.
     pub(super) fn time(&self) -> Option<WallTime> {
-        let text = self.reported.as_object()?.get(TIMESTAMP)?.as_str()?.trim();
+        let text = self.timestamp()?;
         let seconds = || text.parse::<f64>().ok().map(|seconds| WallTime::new((seconds * 1000.0).round() as i64));
         parse_time(text).or_else(seconds)
     }

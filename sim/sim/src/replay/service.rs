@@ -44,6 +44,9 @@ impl Replay {
             return Err(ReplayError::OtherSite { found: options.credentials.site, asked: options.site });
         }
         let recordings = Recording::check_all(&options.files, options.decimal)?;
+        if options.use_timestamps {
+            recordings.iter().try_for_each(Recording::check_dates)?;
+        }
         state_owner::claim(&options.state_dir, &options.credentials)?;
         Ok(Self { options, recordings })
     }

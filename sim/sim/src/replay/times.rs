@@ -18,6 +18,11 @@ pub(super) fn is_total_before(first: &str, second: &str) -> bool {
     is_empty(first) && !is_empty(second) || has_digits(second) && !has_digits(first)
 }
 
+/// Returns true if the timestamp has several groups of digits, and is no elapsed time.
+pub(super) fn resembles_date(time: &str) -> bool {
+    time.split(|character| !is_digit(character)).filter(|digits| !digits.is_empty()).count() > 1 && !is_plain(time)
+}
+
 fn is_empty(time: &str) -> bool {
     time.trim().is_empty()
 }
@@ -91,6 +96,12 @@ mod tests {
         ] {
             assert!(reads_like(before, time), "{before:?} {time:?}");
         }
+    }
+
+    #[test]
+    fn labels_and_elapsed_times_are_not_dates() {
+        assert_eq!(["05.01.2027 10:00", "1/5/2027", "5 Jan 2027"].map(resembles_date), [true; 3]);
+        assert_eq!(["t1", "", "0:05:00", "1,000.5"].map(resembles_date), [false; 4]);
     }
 
     #[test]
