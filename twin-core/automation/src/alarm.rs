@@ -10,7 +10,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
-use crate::definitions::Definitions;
+use crate::definitions::{Definitions, LinkedAlarm};
 use crate::ending::Ending;
 use crate::limits::{ACKNOWLEDGEMENT_MS, ALARM_DETAILS_BYTES_MAX, LINK_ACKNOWLEDGEMENT_MS};
 use crate::record::Note;
@@ -20,6 +20,9 @@ pub(crate) const CLUSTER_GATEWAY: &str = "cluster";
 
 /// The name of the default site's alarm for device ids that post readings but have no twin.
 pub const UNKNOWN_DEVICES_ALARM: &str = "unknown-devices";
+
+/// The code of the refusal to clear an alarm whose value is still beyond a binding limit.
+pub const STILL_OUTSIDE_CODE: &str = "still-outside";
 
 /// The source that opened an alarm. Apart from an operator, only the source can clear it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,7 +236,17 @@ impl Alarm {
         if self.acknowledged.as_ref()?.is_by_link() {
             return Some(LINK_ACKNOWLEDGEMENT_MS);
         }
-        (self.severity == Severity::Critical).then_some(ACKNOWLEDGEMENT_MS)
+        (self.severity == Severity::Critical || self.linked().is_some()).then_some(ACKNOWLEDGEMENT_MS)
+    }
+
+    /// For an alarm of a watch, the other alarm of its side.
+    pub(crate) fn linked(&self) -> Option<LinkedAlarm> {
+        LinkedAlarm::of(&self.name).filter(|_| self.source == AlarmSource::Rule)
+    }
+
+    /// Whether the alarm is open, and its acknowledgement has expired.
+    pub fn has_lapsed(&self, now: WallTime, definitions: &Definitions) -> bool {
+        self.is_open() && self.acknowledged.is_some() && self.takes_acknowledgement(now, definitions)
     }
 
     /// Whether the alarm accepts an acknowledgement at `now`. An alarm that has escalated again accepts a new
@@ -299,7 +312,8 @@ impl AlarmSelector {
         alarms.iter().rfind(|alarm| is_note && !alarm.is_open() && self.matches(alarm))
     }
 
-    fn matches(&self, alarm: &Alarm) -> bool {
+    /// Returns whether the selector names the alarm.
+    pub fn matches(&self, alarm: &Alarm) -> bool {
         alarm.name == self.name
             && self.source.is_none_or(|source| source == alarm.source)
             && self.number.is_none_or(|number| number == alarm.number)

@@ -56,8 +56,8 @@ mod turn;
 
 pub use agenda::Agenda;
 pub use alarm::{
-    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Audience, Stamp, UNKNOWN_DEVICES_ALARM,
-    open_device_alarms,
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Audience, STILL_OUTSIDE_CODE, Stamp,
+    UNKNOWN_DEVICES_ALARM, open_device_alarms,
 };
 pub use behaviour::{
     Activation, BehaviourCause, BehaviourOutput, Call, CallCompletion, CallerKind, CauseKind, Completion, Invocation,

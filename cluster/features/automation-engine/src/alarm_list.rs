@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::{Alarm, open_device_alarms};
-use twin_cluster::feature::FeatureContext;
 use twin_cluster::feature::Placement;
 use twin_consensus::boxed_future;
 use twin_core::alarm::{Alarms, Severity};
@@ -37,7 +36,7 @@ pub struct AlarmQuery {
     pub twin: Option<TwinId>,
     /// Only alarms of at least this severity.
     pub severity: Option<Severity>,
-    /// Only alarms that are, or are not, acknowledged.
+    /// Only alarms that are, or are not, acknowledged. An expired acknowledgement does not count.
     pub is_acknowledged: Option<bool>,
     /// The page begins after this position.
     pub after: Option<AlarmCursor>,
@@ -96,10 +95,10 @@ impl AlarmQuery {
         self.limit.unwrap_or(ALARM_PAGE_MAX).clamp(1, ALARM_PAGE_MAX)
     }
 
-    fn selects(&self, listed: &ListedAlarm) -> bool {
+    fn selects(&self, listed: &ListedAlarm, has_lapsed: bool) -> bool {
         self.site.as_ref().is_none_or(|site| *site == listed.site)
             && self.severity.is_none_or(|least| listed.alarm.severity >= least)
-            && self.is_acknowledged.is_none_or(|wanted| listed.alarm.acknowledged.is_some() == wanted)
+            && self.is_acknowledged.is_none_or(|wanted| (listed.alarm.acknowledged.is_some() && !has_lapsed) == wanted)
             && self.after.as_ref().is_none_or(|after| listed.position() > *after)
     }
 }
@@ -226,7 +225,7 @@ impl Automation {
         let check_site = || site.as_ref().map_or(Ok(()), |site| self.cell.check_site(site));
         check_site()?;
         let page = if leader.runtime.is_active() || sites.is_some() {
-            leader.blocking(move |leader| read_stored(&leader.cell, &query, sites)).await?
+            leader.blocking(move |leader| read_stored(leader, &query, sites)).await?
         } else {
             let _permit = if query.twin.is_none() { Some(self.cell.scan_permit().await?) } else { None };
             leader.blocking(move |leader| derive_from_latest(leader, &query)).await?
@@ -236,7 +235,10 @@ impl Automation {
 }
 
 /// Reads a page from the stored alarm rows. Does blocking I/O.
-fn read_stored(cell: &FeatureContext, query: &AlarmQuery, sites: Option<Vec<SiteId>>) -> Result<AlarmPage, Refusal> {
+fn read_stored(leader: &Leader, query: &AlarmQuery, sites: Option<Vec<SiteId>>) -> Result<AlarmPage, Refusal> {
+    let cell = &leader.cell;
+    let definitions = leader.runtime.definitions();
+    let now = cell.clock().wall();
     let row_type = keys::alarm_type(!query.is_cleared);
     let prefixes: Vec<Bytes> = match (&query.twin, &query.site, sites) {
         (Some(twin), _, sites) => {
@@ -266,7 +268,7 @@ fn read_stored(cell: &FeatureContext, query: &AlarmQuery, sites: Option<Vec<Site
                 };
                 after = Some(key);
                 last = Some(listed.position());
-                if query.selects(&listed) {
+                if query.selects(&listed, listed.alarm.has_lapsed(now, &definitions)) {
                     page.add(listed);
                 }
             }
@@ -297,7 +299,7 @@ fn derive_from_latest(Leader { cell, .. }: &Leader, query: &AlarmQuery) -> Resul
             twin: Some(twin.clone()),
             alarm,
         });
-        open.filter(|listed| query.selects(listed)).for_each(|listed| page.add(listed));
+        open.filter(|listed| query.selects(listed, false)).for_each(|listed| page.add(listed));
         Ok(())
     })?;
     Ok(page.finish())

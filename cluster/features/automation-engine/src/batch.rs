@@ -91,7 +91,8 @@ pub(crate) struct TurnRows {
     /// Alarm rows to write (`true`) or delete (`false`), in order.
     alarms: Vec<(Alarm, bool)>,
     ended: Vec<Alarm>,
-    note: Option<Box<(Alarm, Note)>>,
+    notes: Vec<(Alarm, Note)>,
+    inherited_notes: Vec<(Alarm, Alarm)>,
     departure: Option<Box<Departure>>,
     former_readings: Vec<FormerReading>,
     removal: Option<Box<Note>>,
@@ -120,7 +121,8 @@ impl TurnRows {
             wake_added,
             alarms,
             ended,
-            note,
+            notes,
+            inherited_notes,
             departure,
             former_readings,
             removal,
@@ -155,7 +157,8 @@ impl TurnRows {
             incarnation,
             alarms,
             ended,
-            note,
+            notes,
+            inherited_notes,
             departure,
             former_readings,
             removal,
@@ -177,7 +180,8 @@ impl TurnRows {
         // An edit's record also contains the cluster's previous values.
         let edit = if self.edit.is_some() { 3 * EDIT_BYTES_MAX } else { 0 };
         let alarms = (self.alarms.len() + 2 * self.ended.len()) * ALARM_ROW_BYTES;
-        let notes = if self.note.is_some() { NOTES_MAX * (4 * NOTE_CHARS_MAX + SMALL_ROW_BYTES) } else { 0 };
+        let notes =
+            (self.notes.len() + self.inherited_notes.len()) * NOTES_MAX * (4 * NOTE_CHARS_MAX + SMALL_ROW_BYTES);
         rows as usize
             + items
             + alarms
@@ -238,7 +242,8 @@ impl<'a> Batch<'a> {
             incarnation,
             alarms,
             ended,
-            note,
+            notes,
+            inherited_notes,
             departure,
             former_readings,
             removal,
@@ -271,8 +276,11 @@ impl<'a> Batch<'a> {
         for alarm in &ended {
             self.end_alarm(&site, Some(&twin), alarm);
         }
-        if let Some((alarm, note)) = note.map(|note| *note) {
+        for (alarm, note) in notes {
             self.record_note(&site, Some(&twin), &alarm, note);
+        }
+        for (alarm, heir) in &inherited_notes {
+            self.copy_notes(&site, &twin, alarm, heir);
         }
 
         self.record_retag(&site, &twin, removal, adjustment);

@@ -64,6 +64,25 @@ pub(crate) fn with_notes(reader: &GroupReader, ListedAlarm { site, twin, alarm }
     ListedAlarm { site, twin, alarm }
 }
 
+/// Finds the latest recorded alarm of a twin, or of the site itself, that `is_wanted` accepts. Does blocking I/O.
+pub(crate) fn find_recorded(
+    reader: &GroupReader,
+    site: &SiteId,
+    twin: Option<&TwinId>,
+    is_wanted: impl Fn(&Alarm) -> bool,
+) -> Result<Option<Alarm>, Refusal> {
+    let mut latest = None;
+    keys::each(reader, (FAMILY, &keys::alarm_position(&RowType::RECORD, site, twin, None)), |_, value| {
+        if let RecordRow { entry: RecordEntry::Alarm(alarm), .. } = keys::parse(value)?
+            && is_wanted(&alarm)
+        {
+            latest = Some(*alarm);
+        }
+        Ok(())
+    })?;
+    Ok(latest)
+}
+
 impl Batch<'_> {
     pub(crate) fn with_notes(&self, site: &SiteId, twin: Option<&TwinId>, alarm: Alarm) -> Alarm {
         add_notes(alarm, |alarm| self.get(&notes_key(site, twin, alarm)))
@@ -76,6 +95,13 @@ impl Batch<'_> {
 
     pub(crate) fn record_note(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, note: Note) {
         self.add_note(site, notes_key(site, twin, alarm), note);
+    }
+
+    pub(crate) fn copy_notes(&mut self, site: &SiteId, twin: &TwinId, from: &Alarm, to: &Alarm) {
+        let notes = notes_in(self.get(&notes_key(site, Some(twin), from)));
+        if !notes.is_empty() {
+            self.record(site, notes_key(site, Some(twin), to), RecordEntry::Notes(notes));
+        }
     }
 
     pub(crate) fn record_retag(

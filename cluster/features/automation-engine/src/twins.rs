@@ -15,13 +15,14 @@ use twin_core::request::TypedRequest;
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
-use crate::record::with_notes;
+use crate::jobs::Leader;
+use crate::record::{find_recorded, with_notes};
 
 /// The size that admission control charges for each request: the size of a reminder with the largest payload.
 const REQUEST_BYTES: usize = 1024;
 
 /// An operator's request to acknowledge or clear an alarm.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AlarmCommand {
     /// Whether to acknowledge or to clear.
     pub action: AlarmAction,
@@ -87,8 +88,9 @@ impl Automation {
         &self,
         twin: &TwinId,
         limit: Option<&SiteId>,
-        AlarmCommand { action, selector, by, text }: AlarmCommand,
+        command: AlarmCommand,
     ) -> Result<Option<ListedAlarm>, Refusal> {
+        let AlarmCommand { action, selector, by, text } = command.clone();
         if !self.is_active()? {
             self.reminders(twin, limit).await?;
             let open = self.own_alarms(AlarmQuery { twin: Some(twin.clone()), ..AlarmQuery::default() }).await?.alarms;
@@ -98,8 +100,13 @@ impl Automation {
             self.activate().await?;
         }
         let acted = self.ask_twin(twin, limit, twin_request::Alarm { action, selector, by, text }).await?;
-        Ok(acted
-            .map(|(site, alarm)| with_notes(self.cell.reader(), ListedAlarm { site, twin: Some(twin.clone()), alarm })))
+        if let Some((site, alarm)) = acted {
+            return Ok(Some(with_notes(self.cell.reader(), ListedAlarm { site, twin: Some(twin.clone()), alarm })));
+        }
+
+        let site = self.cell.site_of_twin(twin)?.filter(|site| limit.is_none_or(|limit| limit == site));
+        let Some(site) = site else { return Ok(None) };
+        self.note_recorded_alarm(site, Some(twin.clone()), command).await
     }
 
     /// Acknowledges or clears a site-level alarm. If the alarm has already cleared, an acknowledgement with a note only
@@ -107,8 +114,9 @@ impl Automation {
     pub async fn act_on_site_alarm(
         &self,
         site: &SiteId,
-        AlarmCommand { action, selector, by, text }: AlarmCommand,
+        command: AlarmCommand,
     ) -> Result<Option<ListedAlarm>, Refusal> {
+        let AlarmCommand { action, selector, by, text } = command.clone();
         let runtime = self.leader()?.runtime;
         let act = |batch: &mut Batch<'_>| {
             self.cell.check_site_is_open(site)?;
@@ -118,7 +126,38 @@ impl Automation {
         // Nothing is committed if the request is refused or the alarm is absent, so confirm the leadership before
         // answering, as a read does.
         runtime.lead.confirmed().await?;
-        Ok(alarm?.map(|alarm| with_notes(self.cell.reader(), ListedAlarm { site: site.clone(), twin: None, alarm })))
+        match alarm? {
+            Some(alarm) => {
+                Ok(Some(with_notes(self.cell.reader(), ListedAlarm { site: site.clone(), twin: None, alarm })))
+            }
+            None => self.note_recorded_alarm(site.clone(), None, command).await,
+        }
+    }
+
+    /// Adds an acknowledgement's note to an alarm that ended so long ago that only the site's record has it.
+    async fn note_recorded_alarm(
+        &self,
+        site: SiteId,
+        twin: Option<TwinId>,
+        AlarmCommand { action, selector, by, text }: AlarmCommand,
+    ) -> Result<Option<ListedAlarm>, Refusal> {
+        if action != AlarmAction::Acknowledge || text.is_empty() {
+            return Ok(None);
+        }
+
+        let leader = self.leader()?;
+        let owner = (site.clone(), twin.clone());
+        let find = move |leader: &Leader| {
+            find_recorded(leader.cell.reader(), &owner.0, owner.1.as_ref(), |alarm| selector.matches(alarm))
+        };
+        let Some(alarm) = leader.blocking(find).await? else { return Ok(None) };
+
+        let note = Note { at: self.cell.clock().wall(), by, text };
+        let add = |batch: &mut Batch<'_>| {
+            self.cell.check_site_is_open(&site).map(|()| batch.record_note(&site, twin.as_ref(), &alarm, note))
+        };
+        leader.runtime.write(add).await??;
+        Ok(Some(with_notes(self.cell.reader(), ListedAlarm { site, twin, alarm })))
     }
 
     fn is_active(&self) -> Result<bool, Refusal> {

@@ -209,9 +209,10 @@ impl Notification {
         let mut latest = latest.0.lock();
         latest.retain(|_, at| now < *at + TEST_INTERVAL);
 
-        if latest.contains_key(site) {
-            return Err(Refusal::Invalid {
-                message: format!("site {site} has had a test message within the last minute"),
+        if let Some(at) = latest.get(site) {
+            return Err(Refusal::Busy {
+                what: format!("site {site} has had a test message within the last minute"),
+                retry_after_ms: (*at + TEST_INTERVAL).saturating_sub(now).as_millis() as u64 + 1,
             });
         }
         latest.insert(site.clone(), now);

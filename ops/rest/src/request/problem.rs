@@ -7,7 +7,7 @@ use actix_web::error::PayloadError;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
-use twin_automation::FILTER_CODE_PREFIX;
+use twin_automation::{FILTER_CODE_PREFIX, STILL_OUTSIDE_CODE};
 use twin_cluster::tokens::TokenScope;
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
@@ -340,6 +340,9 @@ impl From<Refusal> for HttpProblem {
         let mut problem = Self::new(status_of(&refusal), refusal.code(), refusal.to_string());
         problem.0.retry_after = refusal.retry_after();
         match refusal {
+            Refusal::Rule(violation) if violation.code == STILL_OUTSIDE_CODE => {
+                Self::new(StatusCode::CONFLICT, STILL_OUTSIDE_CODE, violation.message)
+            }
             Refusal::Rule(violation) => {
                 match violation.code.strip_prefix(FILTER_CODE_PREFIX) {
                     Some(filter) => (problem.0.code, problem.0.filter) = ("filter", Some(filter.to_owned())),

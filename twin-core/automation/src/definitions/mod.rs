@@ -29,6 +29,7 @@ pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
 pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
+pub(crate) use template::LinkedAlarm;
 pub use template::{
     APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX, Side,
     TemplateWords, TwinDescription,

@@ -32,6 +32,7 @@ use self::limits::StatedLimits;
 pub(crate) use self::limits::{Excess, LimitedProperty, NoReading, TwinLimit};
 pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
 pub use self::site_tags::SITE_TAG_PREFIX;
+pub(crate) use self::watch::LinkedAlarm;
 use super::wording::translations;
 use super::{Definitions, MessageMap, StoredDefinition};
 use crate::body::Body;

@@ -1,21 +1,25 @@
 //! Opening, acknowledging and clearing a twin's alarms.
 //!
 //! Clearing a rule's alarm by hand leaves the rule's `desired` values, since its condition still holds.
+//!
+//! The two alarms of a watch's side report one problem, so they share acknowledgements and notes.
 
 use twin_core::alarm::{self as core_alarm, RecordedAlarm, Severity};
 use twin_core::ids::GatewayName;
 use twin_core::numbers::WallTime;
-use twin_core::refusal::Refusal;
+use twin_core::refusal::{Refusal, RuleViolation};
 use twin_core::value::{Members, Value};
 
 use super::rules::Rules;
 use super::turn::Turn;
 use super::watch::Watch;
 use crate::alarm::{
-    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, CLUSTER_GATEWAY, Stamp, open_device_alarms,
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, CLUSTER_GATEWAY, STILL_OUTSIDE_CODE, Stamp,
+    open_device_alarms,
 };
 use crate::definitions::ItemKind;
 use crate::ending::Ending;
+use crate::fields::TwinFields;
 use crate::item::{Item, ItemContent};
 use crate::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX, DEVICE_ALARMS_MAX};
 use crate::record::Note;
@@ -78,10 +82,38 @@ impl Turn<'_, '_> {
             return;
         }
         let alarm = self.dated(Alarm::new(0, source, name.to_owned(), severity, at), at).with_details(details);
-        let alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), ..alarm };
+        let mut alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), ..alarm };
+        self.inherit_acknowledgement(&mut alarm);
         self.store_open(alarm.clone());
         self.effects.counts.alarms_opened += 1;
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Opened, Box::new(alarm)));
+    }
+
+    /// Gives a watch's new alarm the acknowledgement and notes of the critical alarm that preceded it. A critical alarm
+    /// inherits nothing, since it means that the problem has grown.
+    fn inherit_acknowledgement(&mut self, alarm: &mut Alarm) {
+        let far = alarm.linked().filter(|linked| linked.is_far);
+        let Some(at) = far.and_then(|far| self.open_alarm_at(AlarmSource::Rule, &far.name)) else { return };
+        let far = self.alarms()[at].clone();
+        if !far.takes_acknowledgement(self.hooked.now(), self.definitions) {
+            alarm.acknowledged.clone_from(&far.acknowledged);
+            self.effects.inherited_notes.push((far, alarm.clone()));
+        }
+    }
+
+    /// Refuses to clear an alarm while a value that its rule reads is beyond a binding limit.
+    pub(super) fn check_clearing(&self, alarm: &Alarm) -> Result<(), Refusal> {
+        let twin = TwinFields::Live(self.hooked.twin());
+        let rule =
+            self.selected_rules().find(|rule| alarm.source == AlarmSource::Rule && rule.name.as_str() == alarm.name);
+        if !rule.is_some_and(|rule| self.definitions.is_still_outside(rule, twin)) {
+            return Ok(());
+        }
+        let message = format!(
+            "alarm {} cannot be cleared while the value is beyond its limit; acknowledge the alarm, or mute the device",
+            alarm.name
+        );
+        Err(RuleViolation { code: STILL_OUTSIDE_CODE.to_owned(), pointer: String::new(), message, limit: None }.into())
     }
 
     /// Clears an alarm of a rule, a behaviour or the system as of `at`, if it is open. An `ending` of `None` means that
@@ -200,10 +232,26 @@ pub(super) fn act_on_alarm(
         let Some(ended) = selector.find_ended(turn.alarms(), action, &note).cloned() else {
             return Ok(TwinResponse::NotFound);
         };
-        turn.effects.note = Some(Box::new((ended.clone(), note)));
+        turn.effects.notes.push((ended.clone(), note));
         return Ok(TwinResponse::Alarm { site: turn.site.clone(), alarm: Box::new(ended) });
     };
 
+    let linked = turn.alarms()[at].linked().and_then(|linked| turn.open_alarm_at(AlarmSource::Rule, &linked.name));
+    if let Some(linked) = linked.filter(|_| action == AlarmAction::Acknowledge) {
+        act_on_open_alarm(turn, rules, watch, action, linked, note.clone());
+    }
+    let alarm = act_on_open_alarm(turn, rules, watch, action, at, note);
+    Ok(TwinResponse::Alarm { site: turn.site.clone(), alarm: Box::new(alarm) })
+}
+
+fn act_on_open_alarm(
+    turn: &mut Turn<'_, '_>,
+    rules: &mut Rules<'_>,
+    watch: &mut Watch<'_>,
+    action: AlarmAction,
+    at: usize,
+    note: Note,
+) -> Alarm {
     let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
     let is_action = action == AlarmAction::Clear || turn.alarms()[at].takes_stamp(&stamp, turn.definitions);
     let queued = turn.effects.items.len();
@@ -220,7 +268,8 @@ pub(super) fn act_on_alarm(
             alarm
         }
         AlarmAction::Clear => {
-            turn.publish(&selector.name, Severity::Info, Value::Null, stamp.at);
+            let name = turn.alarms()[at].name.clone();
+            turn.publish(&name, Severity::Info, Value::Null, stamp.at);
             let alarm = turn.clear_at(at, stamp, Some(Ending::Manual));
             if alarm.source == AlarmSource::Rule {
                 rules.rearm(turn, &alarm.name);
@@ -233,8 +282,8 @@ pub(super) fn act_on_alarm(
     if let Some((Item { content: ItemContent::Alarm(_, queued), .. }, _)) = turn.effects.items.get_mut(queued) {
         queued.notes.extend((!note.text.is_empty()).then(|| note.clone()));
     }
-    turn.effects.note = note.is_kept(is_action, turn.definitions).then(|| Box::new((alarm.clone(), note)));
-    Ok(TwinResponse::Alarm { site: turn.site.clone(), alarm: Box::new(alarm) })
+    turn.effects.notes.extend(note.is_kept(is_action, turn.definitions).then(|| (alarm.clone(), note)));
+    alarm
 }
 
 /// The ending of an open device alarm when the device sends the alarm again with another severity. A gateway that has

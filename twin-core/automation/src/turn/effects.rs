@@ -143,8 +143,10 @@ pub struct Effects {
     pub kept_call: Option<Box<(SiteTime, KeptCall)>>,
     /// The entry for the site's list of edits.
     pub edit: Option<Box<EditRecord>>,
-    /// An alarm, and a note about it to add to the site's record.
-    pub note: Option<Box<(Alarm, Note)>>,
+    /// Alarms, each with a note about it to add to the site's record.
+    pub notes: Vec<(Alarm, Note)>,
+    /// Alarms, each with a new alarm that inherits its notes.
+    pub inherited_notes: Vec<(Alarm, Alarm)>,
     /// Readings of the twin's earlier tenures.
     pub former_readings: Vec<FormerReading>,
     /// The end of the twin's tenure.
@@ -166,7 +168,7 @@ impl Effects {
             && self.mail.is_empty()
             && self.offline_gateways.is_empty()
             && self.outages.is_empty()
-            && self.note.is_none()
+            && self.notes.is_empty()
             && self.removal.is_none()
             && self.adjustment.is_none()
             && self.departure.is_none()

@@ -25,6 +25,7 @@ use super::tracked::Tracked;
 use super::turn::Turn;
 use super::watch::{Watch, end_forgotten_lease};
 use crate::agenda::Agenda;
+use crate::alarm::AlarmAction;
 use crate::definitions::{Definitions, ItemKind, Selection};
 use crate::ending::Ending;
 use crate::item::ItemContent;
@@ -190,7 +191,9 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
             }
             TwinRequest::DeleteReminder(name) => reminders.delete(turn, &name),
             TwinRequest::Alarm { action, selector, by, text } => {
-                selector.find(turn.alarms())?;
+                if let Some(at) = selector.find(turn.alarms())?.filter(|_| action == AlarmAction::Clear) {
+                    turn.check_clearing(&turn.alarms()[at])?;
+                }
                 // Import device alarms first, since the `Sweep` request that does so may not have reached this twin
                 // yet.
                 turn.import_device_alarms();

@@ -10,7 +10,7 @@ use super::turn::Turn;
 use super::watch::Watch;
 use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
-use crate::definitions::{Rule, Trigger};
+use crate::definitions::{LinkedAlarm, Rule, Trigger};
 use crate::ending::Ending;
 use crate::fields::TwinFields;
 use crate::limits::{
@@ -204,8 +204,9 @@ impl Rules<'_> {
             return;
         }
 
-        let conditions =
+        let mut conditions =
             self.conditions(turn, watch, rule, &phase, (!phase.is_active || rearm.is_some()).then_some(age_ms));
+        conditions.ends = conditions.ends && !(phase.is_active && has_open_near_alarm(turn, rule));
         let is_waiting = if phase.is_active { conditions.ends } else { conditions.starts };
         if !is_waiting && !phase.has_timer() && rearm.is_none() && !is_edited {
             return;
@@ -350,6 +351,14 @@ impl Rules<'_> {
         });
         turn.wake_at(until);
     }
+}
+
+/// Returns whether the rule is a watch's critical level, and the alarm at the limit itself is open. The critical alarm
+/// then waits for that alarm's end, so that people get no all-clear while the problem lasts. Both end in one turn,
+/// because rules are evaluated in name order.
+fn has_open_near_alarm(turn: &Turn<'_, '_>, rule: &Rule) -> bool {
+    let near = LinkedAlarm::of(rule.name.as_str()).filter(|linked| rule.is_of_watch() && !linked.is_far);
+    near.is_some_and(|near| turn.open_alarm_at(AlarmSource::Rule, &near.name).is_some())
 }
 
 /// Returns whether the rule's `during` schedule was in force `age_ms` ago. Schedules a turn for the next time at which

@@ -1,6 +1,9 @@
 //! The rules and the series into which a template's watch is compiled.
 
-use twin_automation::{DefinitionKind, DefinitionSet, Definitions, ItemContent};
+use twin_automation::{
+    AlarmAction, AlarmSelector, DefinitionKind, DefinitionSet, Definitions, ItemContent, TwinRequest, TwinResponse,
+};
+use twin_core::refusal::Refusal;
 
 use crate::fridge::{Fridge, json, name};
 
@@ -13,6 +16,21 @@ fn told(fridge: &mut Fridge) -> Vec<String> {
         let ItemContent::Alarm(_, alarm) = item.content else { return None };
         let state = alarm.ending.map_or_else(|| alarm.severity.name(), |ending| ending.name());
         Some(format!("{} {state}", alarm.name.trim_start_matches("fridge.temperature.")))
+    });
+    alarms.collect()
+}
+
+fn act(fridge: &mut Fridge, action: AlarmAction, level: &str) -> Result<TwinResponse, Refusal> {
+    let selector = AlarmSelector { name: format!("fridge.temperature.{level}"), source: None, number: None };
+    fridge.ask(TwinRequest::Alarm { action, selector, by: "admin".to_owned(), text: String::new() })
+}
+
+/// Drains the sink's items, and describes each by its alarm's level, and the hours for which it is acknowledged.
+fn acknowledged_hours(fridge: &mut Fridge) -> Vec<String> {
+    let alarms = fridge.items.drain(..).filter_map(|item| {
+        let ItemContent::Alarm(_, alarm) = item.content else { return None };
+        let hours = alarm.acknowledgement_ms().unwrap_or(0) / 3_600_000;
+        Some(format!("{} {hours}", alarm.name.trim_start_matches("fridge.temperature.")))
     });
     alarms.collect()
 }
@@ -50,6 +68,58 @@ fn the_critical_margin_alarms_at_once_and_until_the_value_is_within_its_limit() 
     fridge.report(8);
     fridge.report(-3);
     assert_eq!(told(&mut fridge), ["very-high recovered", "very-low critical"]);
+}
+
+#[test]
+fn the_critical_alarm_ends_together_with_the_other_alarm_of_its_side() {
+    let mut fridge = Fridge::with_limit(FRIDGE);
+    for (limit, ending) in [(8, "recovered"), (10, "edited")] {
+        fridge.report(13);
+        fridge.wait(900);
+        assert_eq!(told(&mut fridge), ["very-high critical", "high major"]);
+
+        fridge.report(9);
+        fridge.retag(&format!(r#"{{"limit": {limit}}}"#));
+        fridge.report(limit);
+        fridge.wait(899);
+        assert_eq!(told(&mut fridge), [""; 0]);
+        fridge.wait(1);
+        assert_eq!(told(&mut fridge), [format!("high {ending}"), format!("very-high {ending}")]);
+    }
+}
+
+#[test]
+fn an_acknowledgement_applies_to_both_alarms_but_not_to_a_later_critical_one() {
+    let mut fridge = Fridge::with_limit(FRIDGE);
+    fridge.report(9);
+    fridge.wait(900);
+    act(&mut fridge, AlarmAction::Acknowledge, "high").unwrap();
+    fridge.report(13);
+    assert_eq!(acknowledged_hours(&mut fridge), ["high 0", "high 4", "very-high 0"]);
+    act(&mut fridge, AlarmAction::Acknowledge, "high").unwrap();
+    assert_eq!(acknowledged_hours(&mut fridge), ["very-high 4"]);
+
+    let mut fridge = Fridge::with_limit(FRIDGE);
+    fridge.report(-3);
+    act(&mut fridge, AlarmAction::Acknowledge, "very-low").unwrap();
+    fridge.wait(900);
+    assert_eq!(acknowledged_hours(&mut fridge), ["very-low 0", "very-low 4", "low 4"]);
+}
+
+#[test]
+fn an_alarm_cannot_be_cleared_beyond_its_limit() {
+    let mut fridge = Fridge::with_limit(FRIDGE);
+    fridge.report(13);
+    fridge.wait(900);
+    fridge.report(11);
+    for level in ["high", "very-high"] {
+        assert!(act(&mut fridge, AlarmAction::Clear, level).unwrap_err().to_string().contains("beyond its limit"));
+    }
+    assert_eq!(told(&mut fridge), ["very-high critical", "high major"]);
+
+    fridge.report(8);
+    act(&mut fridge, AlarmAction::Clear, "high").unwrap();
+    assert_eq!(told(&mut fridge), ["high manual", "very-high recovered"]);
 }
 
 #[test]

@@ -98,6 +98,48 @@ async fn a_watch_tells_the_manager_in_her_language_and_takes_her_note_after_the_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_warm_fridges_alarms_cannot_be_cleared_and_share_an_acknowledgement_that_lapses() {
+    let chain = Chain::start(json!({"critical": 4})).await;
+    let listed = |query: &str| {
+        let page = chain.admin.get(&format!("alarms?twin=fridge-1&{query}")).expect(200).json();
+        let describe = |alarm: &Value| json!([alarm["acknowledged"]["by"], alarm["notes"][0]["text"]]);
+        page["items"].as_array().unwrap().iter().map(describe).collect::<Vec<_>>()
+    };
+    let path = "twins/fridge-1/alarms/fridge.temperature.very-high";
+    chain.post(json!({"id": "fridge-1", "t": 13}));
+    assert_eq!(chain.admin.post(&format!("{path}/clear"), json!({})).problem(409), "still-outside");
+
+    chain.admin.post(&format!("{path}/acknowledge"), json!({"note": "Called"})).expect(200);
+    chain.clock.0.advance(16 * MINUTE);
+    chain.post(json!({"id": "fridge-1", "t": 12.5}));
+    assert_eq!(listed("acknowledged=true"), vec![json!(["admin", "Called"]); 2]);
+
+    chain.clock.0.advance(4 * 60 * MINUTE);
+    chain.post(json!({"id": "fridge-1", "t": 12}));
+    assert_eq!(listed("acknowledged=false"), vec![json!([null, "Called"]); 2]);
+    assert_eq!(listed("acknowledged=true").len(), 0);
+    chain.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn an_alarm_that_only_the_record_shows_takes_a_note() {
+    let chain = Chain::watched().await;
+    chain.post(json!({"id": "fridge-1", "t": 1}));
+    for temperature in [9, 4].repeat(9) {
+        chain.clock.0.advance(10 * MINUTE);
+        chain.post(json!({"id": "fridge-1", "t": temperature}));
+    }
+    assert!(!chain.admin.get("alarms?state=cleared").text().contains("temperature.low"));
+
+    let path = "twins/fridge-1/alarms/fridge.temperature.low/acknowledge";
+    chain.admin.post(path, json!({})).expect(404);
+    chain.admin.post(&format!("{path}?number=99"), json!({"note": "Other"})).expect(404);
+    assert_eq!(chain.admin.post(path, json!({"note": "Frozen"})).expect(200).json()["notes"][0]["text"], "Frozen");
+    assert!(chain.admin.get("sites/kassel/reports/temperature?format=csv").text().contains("Frozen"));
+    chain.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_limit_without_a_rule_is_unhealthy_and_goes_to_the_fallback() {
     let chain = Chain::start(Value::Null).await;
     pass(&chain.clock, 5);
@@ -237,7 +279,8 @@ async fn an_alarm_test_lists_who_is_on_duty_and_writes_to_them_once_a_minute() {
         json!([{"to": "day@chain.example", "error": null}])
     );
     assert_eq!(mails(&chain.mailbox), ["day@chain.example Test: you would be told of alarms of Dairy (kassel)"]);
-    assert!(test(&manager, "?send=true").text().contains("within the last minute"));
+    let refused = test(&manager, "?send=true").expect(429).json();
+    assert!((1..=60_001).contains(&refused["retryAfterMs"].as_u64().unwrap()), "{refused}");
 
     chain.clock.0.advance(MINUTE);
     chain.mailbox.answer("RCPT", Some("550 no such user"));

@@ -53,7 +53,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "{action}{Owner}Alarm",
             summary = "{Action}s an open alarm of a {owner}",
-            description = "An acknowledged alarm stays open. With a note, an acknowledgement also takes a recently ended alarm, and adds only the note. If the rule of a cleared alarm is still active, it reopens the alarm after its \
+            description = "An acknowledged alarm stays open. With a note, an acknowledgement also takes an ended alarm, and adds only the note. If the rule of a cleared alarm is still active, it reopens the alarm after its \
                            `for` duration.",
             params(
                 ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
@@ -64,6 +64,7 @@ routes! {
             responses(
                 (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
                 (status = 404, description = "The {owner} or the open alarm was not found"),
+                (status = 409, description = "The alarm cannot be cleared, because its value is beyond a binding limit (`still-outside`)"),
             ),
         )
     }
@@ -196,8 +197,14 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 
     let could_be_partial = !is_partial && query.site.is_none() && rest.cluster.has_further_cells();
     let listed = rest.cluster.automation().alarms(query, is_partial).await.map_err(HttpProblem::from);
-    let (page, missing) =
+    let (mut page, missing) =
         listed.map_err(|problem| if could_be_partial { suggest_partial(problem) } else { problem })?;
+
+    for ListedAlarm { site, alarm, .. } in page.alarms.iter_mut().filter(|listed| listed.alarm.acknowledged.is_some()) {
+        if alarm.has_lapsed(rest.clock.wall(), &*rest.cluster.automation().definitions_for(site)?) {
+            alarm.acknowledged = None;
+        }
+    }
 
     let items = page.alarms.iter().map(AlarmBody::from).collect();
     let next = page.next.as_ref().map(ToString::to_string);

@@ -96,6 +96,23 @@ const LEVELS: [Level; 4] = [
     Level { name: "very-low", side: Side::Min, is_far: true },
 ];
 
+/// The other alarm of a watch's side.
+pub(crate) struct LinkedAlarm {
+    pub(crate) name: String,
+    /// Whether the other alarm is the one at the `critical` margin.
+    pub(crate) is_far: bool,
+}
+
+impl LinkedAlarm {
+    /// The alarm that is linked to a rule's alarm; `None` unless the name is that of a watch's alarm.
+    pub(crate) fn of(name: &str) -> Option<Self> {
+        let (watch, level) = name.rsplit_once('.').filter(|(watch, _)| watch.contains('.'))?;
+        let own = LEVELS.into_iter().find(|own| own.name == level)?;
+        let other = LEVELS.into_iter().find(|other| other.side == own.side && other.is_far != own.is_far)?;
+        Some(Self { name: format!("{watch}.{}", other.name), is_far: other.is_far })
+    }
+}
+
 /// A watch, together with the template and property that declare it.
 struct Source<'a> {
     template: &'a Template,
