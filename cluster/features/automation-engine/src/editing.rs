@@ -9,6 +9,7 @@ use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Item, ItemCont
 use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
 use twin_consensus::WriteGuard;
+use twin_core::command::Precondition;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
@@ -24,9 +25,24 @@ use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
 use crate::sink_target::take_target;
 
-/// A draft copy of the definitions. With `Some`, an edit changes only the draft; with `None`, the edit is stored in the
-/// registry.
-pub type Draft<'a> = Option<&'a mut DefinitionSet>;
+/// Where an edit of a definition goes.
+#[derive(Debug)]
+pub enum Destination<'a> {
+    /// Only into a draft copy of the definitions.
+    Draft(&'a mut DefinitionSet),
+    /// Into the registry, if the definition meets the precondition. A definition's etag is its revision.
+    Registry(Precondition),
+}
+
+fn check_precondition(precondition: &Precondition, stored: Option<&StoredDefinition>) -> Result<(), Refusal> {
+    let message = match (precondition, stored) {
+        (Precondition::None, _) | (Precondition::Absent, None) | (Precondition::Exists, Some(_)) => return Ok(()),
+        (Precondition::AnyOf(etags), Some(stored)) if etags.contains(&stored.revision.to_string()) => return Ok(()),
+        (_, Some(stored)) => format!("{} {} exists, at revision {}", stored.kind, stored.name, stored.revision),
+        (_, None) => "the definition does not exist".to_owned(),
+    };
+    Err(Refusal::PreconditionFailed { message })
+}
 
 /// The result of putting a definition.
 #[derive(Debug)]
@@ -56,13 +72,13 @@ impl Automation {
         kind: DefinitionKind,
         name: &DefinitionName,
         body: Value,
-        draft: Draft<'_>,
+        destination: Destination<'_>,
     ) -> Result<PutOutcome, Refusal> {
         let runtime = self.leader()?.runtime;
         let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
             (kind == DefinitionKind::Sink).then(|| take_target(&runtime, body, old)).transpose()
         };
-        self.put_with(kind, name, body, draft, take_secrets).await
+        self.put_with(kind, name, body, destination, take_secrets).await
     }
 
     /// Like [`Self::put`]. `take_secrets` receives the body and the stored definition, and removes the secrets from the
@@ -72,7 +88,7 @@ impl Automation {
         kind: DefinitionKind,
         name: &DefinitionName,
         body: Value,
-        draft: Draft<'_>,
+        destination: Destination<'_>,
         take_secrets: impl Fn(&mut Value, Option<&StoredDefinition>) -> Result<Option<SinkTarget>, Refusal>,
     ) -> Result<PutOutcome, Refusal> {
         let put = |set: &mut DefinitionSet| {
@@ -90,21 +106,24 @@ impl Automation {
             Ok::<_, Refusal>(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
 
-        if let Some(set) = draft {
-            return put(set);
-        }
-
-        let outcome = self.edit(put).await?;
-        if kind == DefinitionKind::Sink {
+        let is_stored = matches!(destination, Destination::Registry(_));
+        let outcome = self.edit_definition((kind, name), destination, None, put).await?;
+        if is_stored && kind == DefinitionKind::Sink {
             self.tell_cells(|| request::RetrySink(outcome.definition.number)).await;
         }
         Ok(outcome)
     }
 
     /// Removes a definition. Returns whether it existed.
-    pub async fn remove(&self, kind: DefinitionKind, name: &DefinitionName) -> Result<bool, Refusal> {
+    pub async fn remove(
+        &self,
+        kind: DefinitionKind,
+        name: &DefinitionName,
+        precondition: Precondition,
+    ) -> Result<bool, Refusal> {
         let remove = |set: &mut DefinitionSet| set.check_removal(kind, name).map(|()| set.remove(kind, name));
-        Ok(self.definitions().await?.get(kind, name).is_some() && self.edit(remove).await?)
+        Ok(self.definitions().await?.get(kind, name).is_some()
+            && self.edit_definition((kind, name), Destination::Registry(precondition), None, remove).await?)
     }
 
     /// Resumes a paused sink, and retries its failed deliveries at once. Returns whether the sink exists.
@@ -172,19 +191,28 @@ impl Automation {
         &self,
         change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        self.edit_with_code(None, change).await
+        self.edit_with_rows(None, |set, _| change(set)).await
     }
 
-    /// Like [`Self::edit`], but also stores the behaviour code that `change` refers to.
-    pub(crate) async fn edit_with_code<T>(
+    /// Changes one definition in a draft or in the registry. `code` is the behaviour code that `change` refers to.
+    pub(crate) async fn edit_definition<T>(
         &self,
+        (kind, name): (DefinitionKind, &DefinitionName),
+        destination: Destination<'_>,
         code: Option<&Code>,
         change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        self.edit_with_rows(code, |set, _| change(set)).await
+        let precondition = match destination {
+            Destination::Draft(set) => return change(set),
+            Destination::Registry(precondition) => precondition,
+        };
+        self.edit_with_rows(code, |set, _| {
+            check_precondition(&precondition, set.get(kind, name)).and_then(|()| change(set))
+        })
+        .await
     }
 
-    /// Like [`Self::edit_with_code`], but `change` may add other rows to the same log entry.
+    /// Like [`Self::edit`], but also stores `code`, and `change` may add other rows to the same log entry.
     pub(crate) async fn edit_with_rows<T>(
         &self,
         code: Option<&Code>,

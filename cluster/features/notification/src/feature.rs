@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_automation::{DefinitionKind, Definitions, StoredDefinition, invalid};
-use twin_automation_engine::Draft;
+use twin_automation_engine::Destination;
 use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
 use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
@@ -44,16 +44,16 @@ impl Notification {
         &self,
         name: &DefinitionName,
         body: Value,
-        draft: Draft<'_>,
+        destination: Destination<'_>,
     ) -> Result<PutOutcome, Refusal> {
         let policy = Policy::parse(&body)?;
         let stored = self.automation.definitions().await?;
-        let set = draft.as_deref().unwrap_or(&stored);
+        let set = if let Destination::Draft(draft) = &destination { draft } else { &stored };
         let has_role = |role: &DefinitionName| set.get(DefinitionKind::Role, role).is_some();
         if let Some(fault) = policy.fault(&Definitions::compile(set)?, has_role) {
             return Err(invalid(fault.pointer, format!("{}: create it first", fault.why)));
         }
-        self.automation.put(DefinitionKind::Policy, name, body, draft).await
+        self.automation.put(DefinitionKind::Policy, name, body, destination).await
     }
 
     /// The addresses that the mail server has rejected, and not accepted since. After a failover, only rejected

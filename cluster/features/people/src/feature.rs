@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use twin_automation::DefinitionKind;
-use twin_automation_engine::Draft;
+use twin_automation_engine::Destination;
 use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
@@ -87,11 +87,11 @@ impl People {
         &self,
         name: &DefinitionName,
         mut body: Value,
-        draft: Draft<'_>,
+        destination: Destination<'_>,
     ) -> Result<PutOutcome, Refusal> {
         write_claims_as_text(&mut body);
         Role::parse(name, &body, &[])?;
-        self.automation.put(DefinitionKind::Role, name, body, draft).await
+        self.automation.put(DefinitionKind::Role, name, body, destination).await
     }
 
     pub(crate) fn sink_hosts(&self) -> Arc<AutomationSettings> {

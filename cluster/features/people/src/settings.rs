@@ -1,7 +1,7 @@
 //! The sign-in settings, which are stored as a single definition.
 
 use twin_automation::{Body, DefinitionKind, SinkTarget, StoredDefinition, invalid};
-use twin_automation_engine::Draft;
+use twin_automation_engine::Destination;
 use twin_automation_engine::{Automation, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
@@ -134,7 +134,7 @@ fn url<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
 impl People {
     /// Stores the sign-in settings. If `clientSecret` is omitted, and the client and issuer are unchanged, the stored
     /// secret is kept. Must run on the first cell's leader.
-    pub async fn put_sign_in(&self, body: Value, draft: Draft<'_>) -> Result<PutOutcome, Refusal> {
+    pub async fn put_sign_in(&self, body: Value, destination: Destination<'_>) -> Result<PutOutcome, Refusal> {
         let provider = SignIn::parse(&body, None)?.provider;
         if let Some(provider) = &provider {
             let hosts = self.sink_hosts();
@@ -142,7 +142,7 @@ impl People {
         }
 
         let _putting = self.state.putting_settings.lock().await;
-        if draft.is_none() {
+        if matches!(destination, Destination::Registry(_)) {
             self.drop_refused_sessions(provider.as_ref().is_some_and(|provider| provider.trusts_addresses)).await?;
         }
 
@@ -166,7 +166,7 @@ impl People {
 
         self.cell
             .feature::<Automation>()
-            .put_with(DefinitionKind::SignIn, &SignIn::definition_name(), body, draft, take_secrets)
+            .put_with(DefinitionKind::SignIn, &SignIn::definition_name(), body, destination, take_secrets)
             .await
     }
 }

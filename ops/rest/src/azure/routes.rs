@@ -12,10 +12,12 @@ routes! {
     PATCH "/twins/{id}" => twins::patch {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
         parameters: ["wait", "timeout", "again"],
+        traits: [Conditional],
     }
     PUT "/twins/{id}" => twins::put {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
         parameters: ["wait", "timeout", "again"],
+        traits: [Conditional],
     }
     POST "/twins/{id}/methods" => methods::call {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
@@ -46,9 +48,11 @@ routes! {
     PUT "/devices/{id}" => devices::put {
         scope: Operate, cell: NewTwin, site_tokens: Refused,
         idempotency: Refused("registering a device (a retry gets 409 once the device is registered)"),
+        traits: [Conditional],
     }
     DELETE "/devices/{id}" => devices::delete {
         scope: Operate, cell: Twin, site_tokens: Refused, idempotency: Refused("deleting a device"),
+        traits: [Conditional],
     }
     GET "/devices" => device_list::list {
         scope: Read, cell: List, site_tokens: Refused, idempotency: Ignored,

@@ -7,9 +7,11 @@ use futures_util::future::LocalBoxFuture;
 
 use super::{Idempotency, Route, RouteTrait};
 use crate::RestState;
+use crate::request::conditional::refuse_conditions;
 use crate::request::idempotency::refuse_key;
 use crate::request::problem::HttpProblem;
 use crate::request::query::check_names;
+use crate::routing::forward::wanted_part;
 
 type Response = Result<HttpResponse, HttpProblem>;
 type ResponseFuture = LocalBoxFuture<'static, Response>;
@@ -58,6 +60,10 @@ impl Route {
         let response = async {
             if let Idempotency::Refused(operation) = self.idempotency {
                 refuse_key(&request, operation)?;
+            }
+            // A step that another node runs in this cell, such as a moved twin's deletion, may have a condition.
+            if self.refuses_conditions() && wanted_part(&request).is_none() {
+                refuse_conditions(&request)?;
             }
             if !request.query_string().is_empty() && !self.has(RouteTrait::IgnoresQuery) {
                 check_names(request.query_string(), self.query_parameters())?;

@@ -93,11 +93,13 @@ pub(crate) enum Idempotency {
     Refused(&'static str),
 }
 
-/// A route property that needs special handling in forwarding, limits or the audit log.
+/// A route property that needs special handling in checks, forwarding, limits or the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteTrait {
     /// Accepts any query parameters, because other programs add their own.
     IgnoresQuery,
+    /// The write honours `If-Match` and `If-None-Match`. Any other write refuses these headers.
+    Conditional,
     /// A read-only request whose cost depends on its body. It is not retried if the node that serves it is lost.
     Query,
     /// The body is a price list file. A node that forwards the request cancels it if the client disconnects.

@@ -92,6 +92,11 @@ impl Route {
         })
     }
 
+    /// Whether the route is a write that cannot honour conditional headers.
+    pub(crate) fn refuses_conditions(&self) -> bool {
+        !self.method.is_safe() && !self.has(RouteTrait::Query) && !self.has(RouteTrait::Conditional)
+    }
+
     pub(crate) fn has(&self, route_trait: RouteTrait) -> bool {
         self.traits.contains(&route_trait)
     }

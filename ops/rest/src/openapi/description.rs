@@ -13,7 +13,7 @@ use utoipa::openapi::{Ref, RefOr, Required, Response, ResponseBuilder, SecurityR
 
 use super::generators::normalise;
 use super::idempotency::describe_key;
-use crate::declaration::{API, Idempotency, Route, Schemas, Scope};
+use crate::declaration::{API, Idempotency, Route, RouteTrait, Schemas, Scope};
 use crate::handlers::ROUTES;
 use crate::handlers::bulk::batch::{BatchDone, BatchRefused};
 use crate::handlers::bulk::exports::{ExportBroken, ExportEnd};
@@ -83,13 +83,14 @@ pub(crate) fn operation_of<P: utoipa::Path + Tags<'static> + SchemaReferences>(s
 /// Adds the parameters, errors and security requirement that follow from a route's path, scope and idempotency.
 fn complete(operation: &mut Operation, route: &Route, path: &str) {
     let part = path.strip_prefix("/api/v1/twins/{id}").map(|rest| rest.split('/').nth(1));
-    let is_conditional = matches!(part, Some(None | Some("tags" | "desired" | "reported")));
-    let shared = shared_parameters(path, is_conditional, route.method == Method::GET);
+    let is_read = route.method == Method::GET;
+    let reads_twin = is_read && matches!(part, Some(None | Some("tags" | "desired" | "reported")));
+    let shared = shared_parameters(path, reads_twin || route.has(RouteTrait::Conditional), is_read);
     operation.parameters.get_or_insert_default().extend(shared.into_iter().map(RefOr::T));
     if let Idempotency::Keyed(effect) = route.idempotency {
         describe_key(operation, effect);
     }
-    add_problems(operation, path, &route.method);
+    add_problems(operation, path, route);
     if let Some(scope) = route.scope.of_token() {
         operation.security = Some(vec![SecurityRequirement::new("token", [scope.as_str()])]);
     }
@@ -126,7 +127,7 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
         } else {
             (
                 "A list of etags, or `*` for any. The response is 412 unless one of them is current",
-                "Only `*`. The response is 412 if the twin exists",
+                "Only `*`. The response is 412 if the target exists",
                 r"^\*$",
             )
         };
@@ -166,7 +167,7 @@ pub(crate) fn text_parameter(
 
 /// Adds the error responses that any operation may return, and sets the body of every error response to the problem
 /// schema.
-fn add_problems(operation: &mut Operation, path: &str, method: &Method) {
+fn add_problems(operation: &mut Operation, path: &str, route: &Route) {
     let mut errors = vec![
         ("400", "Malformed path, query, header or body"),
         ("405", "Method not allowed; the Allow header lists the supported methods"),
@@ -190,7 +191,10 @@ fn add_problems(operation: &mut Operation, path: &str, method: &Method) {
     if path.ends_with("/{pointer}") && operation.request_body.is_none() {
         errors.push(("422", "The JSON pointer has an invalid key, or is nested too deeply"));
     }
-    if *method != Method::GET && path.starts_with("/api/v1") {
+    if route.has(RouteTrait::Conditional) {
+        errors.push(("412", "The condition in If-Match or If-None-Match does not hold"));
+    }
+    if route.method != Method::GET && path.starts_with("/api/v1") {
         errors.push(("504", "The connection to the active node was lost after the request was forwarded, so the outcome is unknown. A write of up to 64 KiB with an Idempotency-Key has already been retried"));
     }
 

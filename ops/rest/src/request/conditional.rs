@@ -75,17 +75,17 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpPr
         (Some(_), Some(EtagCondition::Any)) => Ok(Precondition::AnyOf(Vec::new())),
         (_, Some(EtagCondition::Tags(_))) => Err(HttpProblem::bad_request(
             "bad-condition",
-            "on a write, If-None-Match must be `*` (the twin must not exist); use If-Match to require a specific etag",
+            "on a write, If-None-Match must be `*` (the target must not exist); use If-Match to require a specific etag",
         )),
     }
 }
 
 /// Refuses conditional headers on a write that cannot honour them. Ignoring them would give the client a false
 /// guarantee.
-pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
+pub(crate) fn refuse_conditions(request: &HttpRequest) -> Result<(), HttpProblem> {
     for name in [header::IF_MATCH, header::IF_NONE_MATCH] {
         if request.headers().contains_key(&name) {
-            let detail = format!("header {name} is not supported for {what}, which has no etag; remove the header");
+            let detail = format!("header {name} is not supported for this request; remove the header");
             return Err(HttpProblem::bad_request("bad-condition", detail));
         }
     }

@@ -13,7 +13,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use super::SinkTarget;
-use crate::body::beyond;
+use crate::body::{beyond, invalid};
 use crate::limits::{
     BEHAVIOURS_MAX, DEFINITION_BYTES_MAX, DEFINITIONS_BYTES_MAX, FILTERS_MAX, RULES_MAX, SERIES_MAX, SINKS_MAX,
 };
@@ -165,6 +165,9 @@ impl DefinitionSet {
         mut body: Value,
         target: Option<SinkTarget>,
     ) -> Result<(), Refusal> {
+        if kind == DefinitionKind::Series {
+            refuse_keep_in_minutes(&body)?;
+        }
         write_durations_in_iso(kind, &mut body);
         let old = self.get(kind, &name);
         if old.is_some_and(|old| old.body == body && old.target == target) {
@@ -287,6 +290,14 @@ impl DefinitionSet {
         }
         Ok(())
     }
+}
+
+/// Refuses a series' `keep` such as `6m`, since users often write `m` for months.
+fn refuse_keep_in_minutes(series: &Value) -> Result<(), Refusal> {
+    let keep = member_of(series, "keep").and_then(Value::as_str);
+    let Some(count) = keep.and_then(|keep| keep.strip_suffix('m')?.parse::<u32>().ok()) else { return Ok(()) };
+    let days = u64::from(count) * 31;
+    Err(invalid("/keep", format!("{count}m is ambiguous: write {days}d for months, or PT{count}M for minutes")))
 }
 
 /// Converts the body's durations to ISO 8601 format, which is the stored form of a short duration such as

@@ -6,7 +6,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_runner::{Code, Failure, FailureKind, Language};
 
-use crate::editing::{Draft, PutOutcome};
+use crate::editing::{Destination, PutOutcome};
 use crate::feature::Automation;
 use crate::limits::RUNNER_RETRY_PAUSE;
 
@@ -15,14 +15,15 @@ const CODE_MEMBERS: [&str; 3] = ["script", "language", "sha256"];
 
 impl Automation {
     /// Creates or replaces a behaviour. `members` holds the definition's `where`, `on`, `fromSites`, `fromGateways` and
-    /// `run`. `script` holds the script's name and code; if it is `None`, an existing behaviour keeps its code. The
+    /// `run`. `script` holds the script's name and code. An existing behaviour keeps its code if `script` is `None`. It
+    /// also keeps an omitted `where`, or it would take over the twins of other behaviours, and erase their state. The
     /// code is compiled first, and a syntax error is refused with its line number.
     pub async fn put_behaviour(
         &self,
         name: &DefinitionName,
         members: Members,
         script: Option<(String, Code)>,
-        draft: Draft<'_>,
+        destination: Destination<'_>,
     ) -> Result<PutOutcome, Refusal> {
         let put = |set: &mut DefinitionSet| -> Result<PutOutcome, Refusal> {
             let old = set.get(DefinitionKind::Behaviour, name);
@@ -38,6 +39,11 @@ impl Automation {
                     ));
                 }
             };
+            if let Some(selector) = old.and_then(|old| old.body.as_object()?.get("where"))
+                && !members.contains_key("where")
+            {
+                members.insert("where".into(), selector.clone());
+            }
             members.extend(CODE_MEMBERS.into_iter().map(Box::<str>::from).zip(described));
             set.put_behaviour(name, Value::Object(members))?;
             let Some(definition) = set.get(DefinitionKind::Behaviour, name).cloned() else {
@@ -55,11 +61,7 @@ impl Automation {
             let mut runner = runtime.settings.runners.lock_any().await;
             runner.check(code).await.map_err(refusal_of)?;
         }
-        if let Some(set) = draft {
-            return put(set);
-        }
-
-        self.edit_with_code(code, put).await
+        self.edit_definition((DefinitionKind::Behaviour, name), destination, code, put).await
     }
 
     /// Restores the version that a behaviour had before its last edit. The twins keep their state. Returns `None` if

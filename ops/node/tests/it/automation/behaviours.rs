@@ -60,6 +60,9 @@ async fn code_is_validated_tested_run_and_rolled_back_and_failures_open_an_alarm
     let is_refused =
         |view: &Value| view["lastError"].as_str().is_some_and(|text| text.contains("a gateway's own configuration"));
     until(|| behaviour(&client, "bs-1@default"), is_refused);
+
+    client.put("behaviours/b", json!({"where": "deviceId = 't'"})).expect(200);
+    assert_eq!(upload(good).expect(200).json()["where"], "deviceId = 't'", "an omitted `where` stays");
     world.node.shutdown().await;
 }
 

@@ -6,6 +6,7 @@ mod brokers;
 mod calls;
 mod cells;
 mod dead_bus;
+mod definitions;
 mod delivery;
 mod outages;
 pub mod series;

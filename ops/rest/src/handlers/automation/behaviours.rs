@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, invalid};
-use twin_automation_engine::{Automation, Code, Draft, PostedMessage, PutOutcome};
+use twin_automation_engine::{Automation, Code, Destination, PostedMessage, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
@@ -113,12 +113,12 @@ pub(super) async fn put(
     automation: &Automation,
     name: &DefinitionName,
     body: Value,
-    draft: Draft<'_>,
+    destination: Destination<'_>,
 ) -> Result<PutOutcome, HttpProblem> {
     let mut members = members(body, &PUT_MEMBERS, "a behaviour")?;
     let script = take_code(&mut members, name.as_str())?;
     members.retain(|member, _| PUT_MEMBERS[..5].contains(&&**member));
-    Ok(automation.put_behaviour(name, members, script, draft).await?)
+    Ok(automation.put_behaviour(name, members, script, destination).await?)
 }
 
 /// Removes the members `script`, `code` and `module` from a body. Returns the script's name and its code, or `None` if

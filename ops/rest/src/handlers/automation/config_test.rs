@@ -7,7 +7,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
 use twin_automation::{Body, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
-use twin_automation_engine::{CalendarChange, ProfileChange};
+use twin_automation_engine::{CalendarChange, Destination, ProfileChange};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
@@ -242,7 +242,7 @@ async fn test_definition(
         _ => DefinitionName::new(name).map_err(|error| invalid("", error.to_string()))?,
     };
     let before = draft.get(kind, &name).cloned();
-    let after = Box::pin(store(rest, (kind, &name), body.clone(), Some(draft))).await?.definition;
+    let after = Box::pin(store(rest, (kind, &name), body.clone(), Destination::Draft(draft))).await?.definition;
     let secrets =
         |stored: &StoredDefinition| stored.target.clone().map(|target| (target.url, target.token, target.client_key));
     Ok(TestedItem {

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
+use actix_web::http::header::{ETag, EntityTag};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, StoredDefinition};
-use twin_automation_engine::{CellStatus, Draft, PutOutcome};
+use twin_automation_engine::{CellStatus, Destination, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -25,6 +26,7 @@ use crate::RestState;
 use crate::declaration::{Route, Scope, routes};
 use crate::openapi::description::text_parameter;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
+use crate::request::conditional::precondition;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -53,6 +55,7 @@ routes! {
     PUT "/{kinds}/{name}" => put {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
+        traits: [Conditional],
         variants: each_kind,
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
@@ -69,6 +72,7 @@ routes! {
 
     DELETE "/{kinds}/{name}" => delete {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("deleting a definition"),
+        traits: [Conditional],
         variants: each_kind,
         openapi(
             tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
@@ -90,6 +94,7 @@ routes! {
 
     PUT "/sign-in" => put {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("storing a definition (the request is safe to retry)"),
+        traits: [Conditional],
         openapi(
             tag = "access", operation_id = "putSignIn", summary = "Sets how people sign in",
             request_body(content = ref("#/components/schemas/SignInInput"), content_type = "application/json"),
@@ -102,6 +107,7 @@ routes! {
 
     DELETE "/sign-in" => delete {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("deleting a definition"),
+        traits: [Conditional],
         openapi(
             tag = "access", operation_id = "deleteSignIn", summary = "Turns sign-in off. People's sessions stop working",
             responses((status = 204, description = "Deleted"), (status = 404, description = "Sign-in is not set up")),
@@ -213,6 +219,12 @@ impl<'a> DefinitionBody<'a> {
                 .collect(),
         }
     }
+
+    /// Builds the response, with the revision as its ETag.
+    fn respond(&self, status: StatusCode) -> HttpResponse {
+        let etag = ETag(EntityTag::new_strong(self.revision.to_string()));
+        HttpResponse::build(status).insert_header(etag).json(self)
+    }
 }
 
 fn status_in_cell(definition: &StoredDefinition, cell: &CellStatus) -> api::DefinitionInCell {
@@ -289,23 +301,25 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let definition = definitions.get(kind, &name).ok_or_else(|| not_found(kind, &name))?;
     let cells = automation.status().await?;
     let warnings = warnings(&rest, definition, &cells).await?;
-    json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &cells) })
+    Ok(DefinitionBody { warnings, ..DefinitionBody::new(definition, &cells) }.respond(StatusCode::OK))
 }
 
-/// Validates a definition and stores it. With a `draft`, puts the definition into the draft instead.
+/// Validates a definition and stores it.
 pub(super) async fn store(
     rest: &RestState,
     (kind, name): (DefinitionKind, &DefinitionName),
     body: Value,
-    draft: Draft<'_>,
+    destination: Destination<'_>,
 ) -> Result<PutOutcome, HttpProblem> {
     let automation = rest.cluster.automation().of_all_sites()?;
     Ok(match kind {
-        DefinitionKind::Behaviour => super::behaviours::put(&automation, name, body, draft).await?,
-        DefinitionKind::Role => rest.cluster.people()?.put_role(name, body, draft).await?,
-        DefinitionKind::SignIn => rest.cluster.people()?.put_sign_in(body, draft).await?,
-        DefinitionKind::Policy => rest.cluster.cell()?.feature::<Notification>().put_policy(name, body, draft).await?,
-        kind => automation.put(kind, name, body, draft).await?,
+        DefinitionKind::Behaviour => super::behaviours::put(&automation, name, body, destination).await?,
+        DefinitionKind::Role => rest.cluster.people()?.put_role(name, body, destination).await?,
+        DefinitionKind::SignIn => rest.cluster.people()?.put_sign_in(body, destination).await?,
+        DefinitionKind::Policy => {
+            rest.cluster.cell()?.feature::<Notification>().put_policy(name, body, destination).await?
+        }
+        kind => automation.put(kind, name, body, destination).await?,
     })
 }
 
@@ -332,7 +346,7 @@ async fn check_loss(
 
     let mut draft = stored.clone();
     match body {
-        Some(body) => drop(Box::pin(store(rest, (kind, name), body.clone(), Some(&mut draft))).await?),
+        Some(body) => drop(Box::pin(store(rest, (kind, name), body.clone(), Destination::Draft(&mut draft))).await?),
         None => drop(draft.remove(kind, name)),
     }
     let mut versions = old.into_iter().chain(draft.get(kind, name));
@@ -351,11 +365,12 @@ async fn check_loss(
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
+    let precondition = precondition(&request)?;
     let body = read_definition(&request, payload).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
     check_loss(&request, &rest, (kind, &name), Some(&body)).await?;
     let before = automation.definitions().await?;
-    let outcome = store(&rest, (kind, &name), body, None).await?;
+    let outcome = store(&rest, (kind, &name), body, Destination::Registry(precondition)).await?;
     if let Some(former) = before.get(kind, &name).filter(|former| former.revision != outcome.definition.revision) {
         audit_former(&request, &former.body);
     }
@@ -370,16 +385,17 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     };
     let to = body.endpoint.map_or_default(|endpoint| format!(", to {endpoint}"));
     audit_detail(&request, format!("revision {}{to}", body.revision));
-    json(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }, &body)
+    Ok(body.respond(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }))
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
+    let precondition = precondition(&request)?;
     bodiless(payload, "deleting a definition").await?;
     check_loss(&request, &rest, (kind, &name), None).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
     let before = automation.definitions().await?;
-    if !automation.remove(kind, &name).await? {
+    if !automation.remove(kind, &name, precondition).await? {
         return Err(not_found(kind, &name));
     }
 

@@ -13,7 +13,6 @@ use super::{content_id, contents, contents_for_write};
 use crate::RestState;
 use crate::declaration::routes;
 use crate::request::body::bodiless;
-use crate::request::conditional::unconditional;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -166,7 +165,6 @@ async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    unconditional(&request, "the deletion of a content")?;
     bodiless(payload, "deleting a content").await?;
     let id = content_id(&request)?;
     let contents = contents_for_write(&rest, &request).await?;

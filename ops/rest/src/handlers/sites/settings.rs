@@ -23,7 +23,6 @@ use crate::declaration::routes;
 use crate::limits::{
     COPY_CHECK_INTERVAL, FORWARD_RETRY_AFTER, REMOVAL_WAIT, REPLICA_CATCH_UP_TIMEOUT, TITLE_CHARS_MAX,
 };
-use crate::request::conditional::unconditional;
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
@@ -99,7 +98,6 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
-    unconditional(&request, "a site")?;
     let given: api::SitePut = read_body(&request, payload).await?;
 
     let title = given.title.map(|given| title(given.map(String::as_str))).transpose()?;
@@ -285,7 +283,6 @@ pub(crate) struct RemovalBody<'a> {
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::of(&request)?;
     let id = site_id(&request)?;
-    unconditional(&request, "a site")?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
     let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await

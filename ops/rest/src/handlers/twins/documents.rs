@@ -75,6 +75,7 @@ routes! {
 
     PUT "/twins/{id}" => put {
         scope: Steer, cell: NewTwin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        traits: [Conditional],
         extend: describe_wait,
         openapi(
             tag = "twins", operation_id = "putTwin",
@@ -92,6 +93,7 @@ routes! {
 
     PATCH "/twins/{id}" => patch {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        traits: [Conditional],
         extend: describe_wait,
         openapi(
             tag = "twins", operation_id = "patchTwin",
@@ -109,6 +111,7 @@ routes! {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess,
         // An idempotency key would be deleted with the twin, so a retry could delete a later incarnation.
         idempotency: Refused("deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)"),
+        traits: [Conditional],
         openapi(
             tag = "twins", operation_id = "deleteTwin",
             summary = "Deletes a twin; a twin that is later registered with the same id inherits no state",

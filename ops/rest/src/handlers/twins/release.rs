@@ -8,7 +8,6 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::REQUEST_BYTES;
 use crate::request::body::bodiless;
-use crate::request::conditional::unconditional;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::twin_id;
 
@@ -25,7 +24,6 @@ routes! {
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    unconditional(&request, "releasing a device")?;
     bodiless(payload, "a release").await?;
     rest.cluster.call(&twin_id(&request)?, TwinCommand::Release, REQUEST_BYTES).await?;
     Ok(HttpResponse::NoContent().finish())

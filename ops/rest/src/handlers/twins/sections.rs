@@ -44,6 +44,7 @@ routes! {
 
     PUT "/twins/{id}/{section}" => put {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        traits: [Conditional],
         extend: describe_wait,
         variants: writable_sections,
         openapi(
@@ -60,6 +61,7 @@ routes! {
 
     PATCH "/twins/{id}/{section}" => patch {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        traits: [Conditional],
         extend: describe_wait,
         variants: writable_sections,
         openapi(
@@ -76,6 +78,7 @@ routes! {
 
     DELETE "/twins/{id}/{section}" => delete {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        traits: [Conditional],
         extend: describe_wait,
         variants: writable_sections,
         openapi(

@@ -22,7 +22,7 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::REQUEST_BYTES;
 use crate::request::body::{AcceptedContentType, members, members_at, read_json, without_reserved};
-use crate::request::conditional::{precondition_of_text, unconditional};
+use crate::request::conditional::precondition_of_text;
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
@@ -50,7 +50,6 @@ const KEYS: &str = "A client-chosen key that makes this transaction safe to retr
      `Idempotency-Replayed: true` and an empty `twins`. The twin with the lowest id keeps the key, as one of its eight for writes";
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    unconditional(&request, "a transaction")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let mut key = keyed(&request, "transaction 1", &[to_compact(&body.value).as_str()])?;
     let patches = patches(body.value)?;

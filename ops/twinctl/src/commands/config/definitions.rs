@@ -54,7 +54,6 @@ pub(super) fn puts<'a>(
                 *definition,
                 item(definition, if is_behaviour(definition) { &tested.after } else { &definition.body }),
             ));
-            plan.warnings.extend(short_keep(&definition.body).map(|warning| format!("{title}: {warning}")));
             let kept = tested.kept_secrets.iter();
             plan.kept.extend(kept.map(|member| {
                 format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
@@ -68,15 +67,6 @@ pub(super) fn puts<'a>(
 pub(super) fn problem_of(definition: &FolderDefinition, tested: &TestedItem) -> Option<(Place, String)> {
     let why = tested.problem.as_ref()?;
     Some((definition.place(tested.pointer.as_deref().unwrap_or("")), format!("{}: {why}", definition.title())))
-}
-
-/// Warns if a series' `keep` is in minutes, since users often write `m` for months.
-fn short_keep(series: &Value) -> Option<String> {
-    let minutes: u32 = series["keep"].as_str()?.strip_suffix('m')?.parse().ok()?;
-    Some(format!(
-        "keep = \"{minutes}m\" is {minutes} minutes; for as many months, write \"{}d\"",
-        u64::from(minutes) * 31
-    ))
 }
 
 fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Result<Option<Step>, CommandError> {

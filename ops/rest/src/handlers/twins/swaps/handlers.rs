@@ -16,7 +16,6 @@ use crate::declaration::routes;
 use crate::handlers::twins::documents::at_site;
 use crate::limits::FORWARD_RETRY_AFTER;
 use crate::request::body::{AcceptedContentType, read_json, without_reserved};
-use crate::request::conditional::unconditional;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::twin_id;
@@ -61,7 +60,6 @@ routes! {
 }
 
 async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    unconditional(&request, "replacing a device")?;
     let old = twin_id(&request)?;
     let given: api::DeviceReplacement = read_body(&request, payload).await?;
 
@@ -99,7 +97,6 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
         return Box::pin(store.answer_part(&twin, part)).await;
     }
 
-    unconditional(&request, "moving a device")?;
     let given: api::DeviceMove<Value> = decode(&body.value)?;
     let site: SiteId = id_at("/site", &given.site)?;
     let desired = match (given.desired.map(without_reserved), given.keep_desired == Some(true)) {
