@@ -172,7 +172,10 @@ fn a_key_with_two_values_ends_no_alarm_and_spares_the_other_keys() {
     let mut fridge = probe("");
     post(&mut fridge, r#"{"t": 15}"#);
     post(&mut fridge, r#"{"t": 15, "b": 80, "t": 4}"#);
-    assert_eq!((fridge.open_alarms(), unknown(&fridge)), (vec!["warm"], vec!["/temperature".to_owned()]));
+    assert_eq!(
+        (fridge.open_alarms(), unknown(&fridge)),
+        (vec!["warm", "sensor-fault"], vec!["/temperature".to_owned()])
+    );
     assert_eq!(fridge.reported("/battery"), "80");
 }
 

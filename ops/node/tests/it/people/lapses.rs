@@ -223,6 +223,27 @@ async fn offline_gateway_opens_a_lapse_only_if_a_policy_does_not_select_its_syst
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_every_four_minutes_tells_of_a_dead_box() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    put_policy(&admin, "thaw");
+    let LiveSite { mut world, gateway, .. } = LiveSite::open_in(world);
+    report(&gateway, "fridge-1", 4.0).await;
+    gateway.shutdown().await;
+
+    for _ in 0..2 {
+        let sink_hosts = vec![mailbox.addr.to_string().parse().unwrap()];
+        world = world.restart_with(|options| NodeOptions { clock: clock.clone(), sink_hosts, ..options }).await;
+        pass(&clock, 3);
+    }
+    assert_eq!(open_alarms(&world.client()), ["unwatched-offline"]);
+    assert_eq!(mails(&mailbox), ["store@chain.example Critical: unwatched-offline (store)"]);
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn lapses_notify_nobody_during_installation_a_mute_or_with_system_alarms_off() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
