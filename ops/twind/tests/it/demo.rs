@@ -108,6 +108,7 @@ fn demo_acks_reports_applies_prices_and_prints_example_commands() {
 
 #[test]
 fn demo_fails_over_after_kill_on_first_and_second_run() {
+    twin_testkit::acquire_all_cluster_slots();
     let dir = tempfile::tempdir().unwrap();
     let lasting = |seconds: &str| demo(&["--seconds", seconds, "--data-dir", dir.path().to_str().unwrap()]);
     for _ in 0..2 {
@@ -147,7 +148,7 @@ fn demo_tells_its_scenes_in_order() {
     let told = || next_line(&demo.lines, |line| line.trim_start().starts_with(|first: char| first.is_ascii_digit()));
     let word_after = |line: &str, text: &str| {
         let rest = line.split(text).nth(1).unwrap_or_else(|| panic!("{text:?} in {line:?}"));
-        rest.split([' ', ',']).next().unwrap().to_owned()
+        rest.split(' ').next().unwrap().replace(',', "")
     };
     let number_after = |line: &str, text: &str| word_after(line, text).parse::<f64>().unwrap();
     next_line(&demo.lines, |line| line.starts_with("  The last line has the totals"));

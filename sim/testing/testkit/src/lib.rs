@@ -19,5 +19,5 @@ mod wait;
 
 pub use clock::AheadClock;
 pub use size::test_size;
-pub use slots::acquire_cluster_slot;
+pub use slots::{acquire_all_cluster_slots, acquire_cluster_slot};
 pub use wait::{Outcome, until, wait_for};

@@ -16,20 +16,23 @@ thread_local! {
     static SLOT: OnceCell<Slot> = const { OnceCell::new() };
 }
 
-struct Slot;
+/// The number of slots that a test holds.
+struct Slot(usize);
 
 impl Slot {
-    fn acquire() -> Self {
+    /// Takes `wanted` slots, or all if there are fewer.
+    fn acquire(wanted: usize) -> Self {
         let slots = CLUSTERS_PER_CORE * std::thread::available_parallelism().map_or(1, NonZero::get);
+        let count = wanted.min(slots);
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        *RELEASED.wait_while(taken, |taken| *taken >= slots).unwrap_or_else(PoisonError::into_inner) += 1;
-        Self
+        *RELEASED.wait_while(taken, |taken| *taken + count > slots).unwrap_or_else(PoisonError::into_inner) += count;
+        Self(count)
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
         RELEASED.notify_all();
     }
 }
@@ -40,6 +43,14 @@ impl Drop for Slot {
 /// thread return immediately.
 pub fn acquire_cluster_slot() {
     SLOT.with(|slot| {
-        slot.get_or_init(Slot::acquire);
+        slot.get_or_init(|| Slot::acquire(1));
+    });
+}
+
+/// Like [`acquire_cluster_slot`], but waits until no other test runs a cluster. For a program that ends after a fixed
+/// time, and so needs its share of the CPU.
+pub fn acquire_all_cluster_slots() {
+    SLOT.with(|slot| {
+        slot.get_or_init(|| Slot::acquire(usize::MAX));
     });
 }
