@@ -125,6 +125,8 @@ fn suspicious_values_and_those_that_stay_are_named() {
     let hook = "[sink.hook]\nformat = 'webhook'\nurl = 'http://127.0.0.1:2525/'\n";
     write(&node, "hook.toml", &format!("{hook}token = 'old'\n"));
     edit(&node, "devices.toml", "400d", "6m");
+    node.fail(APPLY, 1, "write 186d for months");
+    edit(&node, "devices.toml", "\"6m\"", "\"186d\"");
     edit(&node, "boxes.toml", "buses.cold", "# buses.cold");
     let bus = "[template.bus]\nid = '*@{site}'\nwhere = \"site.tags.region = 'north'\"\ndesired.modbus.buses.cold = 'tcp://127.0.0.1:5020'\n";
     write(
@@ -133,9 +135,7 @@ fn suspicious_values_and_those_that_stay_are_named() {
         &format!("{bus}[filter.door]\nwhere = \"tags.kind = 'door'\"\ndesired.required = ['mode']\n"),
     );
     let ran = node.run(APPLY);
-    for warning in
-        ["is 6 minutes", "in 1 site, such as store-3, a box would reject", "{site}-door-* would get no values"]
-    {
+    for warning in ["in 1 site, such as store-3, a box would reject", "{site}-door-* would get no values"] {
         assert!(ran.code == 0 && ran.stderr.contains(warning), "{ran:?}");
     }
     write(&node, "hook.toml", hook);

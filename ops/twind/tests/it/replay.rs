@@ -33,7 +33,9 @@ fn recorded(rows: u64, rng: &mut SeededRng) -> Recorded {
     for _ in 0..rows {
         minute += u64::from(rng.below(10) > 0) * 5;
         let value = if rng.below(2) == 0 { format!("{}", rng.below(4)) } else { format!("{}.25", rng.below(3)) };
-        let timestamp = format!("2015-07-{:02} {:02}:{:02}:00", 1 + minute / 1440, minute / 60 % 24, minute % 60);
+        let day = minute / 1440;
+        let timestamp =
+            format!("2015-{:02}-{:02} {:02}:{:02}:00", 1 + day / 28, 1 + day % 28, minute / 60 % 24, minute % 60);
         let row = json!({"timestamp": timestamp, "value": value.parse::<f64>().unwrap()});
         changes += u64::from(row != last);
         writeln!(text, "{timestamp},{value}").unwrap();
