@@ -56,8 +56,11 @@ pub(crate) const BULK_PAUSE: Duration = Duration::from_millis(75);
 /// hangs, and a client waits up to 10 s for the response to a request that is stuck there.
 pub(crate) const WRITE_GAP_MAX: Duration = Duration::from_secs(25);
 /// Bytes by which the used part of a healthy node's state file may grow. They hold the pages that are replaced during
-/// the 10 s until a stalled snapshot or backup is given up: nearly 1 MB a second with all workloads.
-pub(crate) const STATE_GROWTH_BYTES_MAX: u64 = 12 << 20;
+/// the 10 s until a stalled snapshot or backup is given up. A transfer that stalls for all of [`SICKNESS_TIME`] pins
+/// about 8 MB.
+pub(crate) const STATE_GROWTH_BYTES_MAX: u64 = 6 << 20;
+/// The same in a world with workloads, which replace nearly 1 MB a second.
+pub(crate) const BUSY_STATE_GROWTH_BYTES_MAX: u64 = 12 << 20;
 /// Maximum number of backups that a run restores. Each needs its own node.
 pub(crate) const BACKUPS_MAX: usize = 2;
 

@@ -14,7 +14,8 @@ use twin_workloads::pick;
 use super::Fault;
 use super::schedule::Injection;
 use crate::limits::{
-    BULK_PAUSE, BULK_TWIN_BYTES, BULK_TWINS, LAG_TIME, SICKNESS_TIME, STATE_GROWTH_BYTES_MAX, WRITE_GAP_MAX,
+    BULK_PAUSE, BULK_TWIN_BYTES, BULK_TWINS, BUSY_STATE_GROWTH_BYTES_MAX, LAG_TIME, SICKNESS_TIME,
+    STATE_GROWTH_BYTES_MAX, WRITE_GAP_MAX,
 };
 use crate::run::expect_progress;
 use crate::world::World;
@@ -82,10 +83,12 @@ impl Sickness {
             is_over.store(true, Relaxed);
         });
 
+        let growth_max =
+            if world.plan.workloads.is_empty() { STATE_GROWTH_BYTES_MAX } else { BUSY_STATE_GROWTH_BYTES_MAX };
         for node in healthy {
             let bytes = state_bytes(world, node);
             // The file grows by doubling.
-            check(FILES_STAY_SMALL, bytes <= 2 * (bytes_before + STATE_GROWTH_BYTES_MAX), || {
+            check(FILES_STAY_SMALL, bytes <= 2 * (bytes_before + growth_max), || {
                 format!("state.redb of {} has grown from {bytes_before} to {bytes} bytes", world.node(node).name())
             });
         }
