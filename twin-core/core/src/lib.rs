@@ -50,6 +50,7 @@ pub mod site;
 pub mod time_text;
 pub mod trace;
 pub mod twin;
+pub mod unknown_devices;
 pub mod used_keys;
 pub mod value;
 pub mod view;

@@ -188,3 +188,6 @@ pub const REQUEST_SPANS_MAX: usize = 4 * REQUEST_SPANS_SOFT_MAX;
 /// Maximum number of open trace spans for the items of one queue, such as an outbox. Small, since the spans are
 /// searched linearly.
 pub const PENDING_SPANS_MAX: usize = 128;
+
+/// Maximum number of properties in a gateway's note of the readings that reach no twin.
+pub const REFUSED_PROPERTIES_MAX: usize = 128;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -12,8 +13,9 @@ use twin_cluster::feature::{Feature, FeatureContext, async_trait, response_to};
 use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::CommandAnswer;
-use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::unknown_devices::{FEATURE_NAME, RefusedReadings};
 
 use crate::problems::{LatestProblems, MessageProblem};
 use crate::unknown_devices::UnknownDevices;
@@ -110,7 +112,7 @@ fn outcome_of(answer: Result<CommandAnswer, Refusal>) -> Option<Ingested> {
 
 #[async_trait]
 impl Feature for Ingest {
-    const REQUEST_NAME: &'static str = "ingest";
+    const REQUEST_NAME: &'static str = FEATURE_NAME;
     type State = State;
     type Request = Request;
     type Response = Response;
@@ -121,6 +123,16 @@ impl Feature for Ingest {
 
     async fn lead(self, _: LeaderHandle) {
         self.follow_unknown_devices().await;
+    }
+
+    async fn answer_gateway(self, _: GatewayId, body: Bytes) -> Result<Bytes, Refusal> {
+        let RefusedReadings(mut devices) =
+            rmp_serde::from_slice(&body).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
+        let definitions = self.cell.feature::<Automation>().compiled_definitions()?;
+
+        let ids = definitions.limited_properties().filter_map(|path| devices.remove(&*path.keys()[0])).collect();
+        self.report_unknown(ids).await;
+        Ok(Bytes::new())
     }
 
     async fn answer(self, request: Request) -> Result<Response, Refusal> {

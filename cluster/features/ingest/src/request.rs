@@ -110,8 +110,7 @@ impl Ingest {
         Ok(tally)
     }
 
-    /// Reports unknown device ids to the default site's cell, but only ids whose message contains a property that has a
-    /// binding limit.
+    /// Reports the unknown device ids whose message contains a property that has a binding limit.
     async fn note_unknown(&self, definitions: &Definitions, map: &MessageMap, messages: Vec<(TwinId, String)>) {
         let is_limited =
             |message: &str| {
@@ -122,7 +121,11 @@ impl Ingest {
             };
         let ids: Vec<TwinId> =
             messages.into_iter().filter(|(_, message)| is_limited(message)).map(|(id, _)| id).collect();
+        self.report_unknown(ids).await;
+    }
 
+    /// Tells the default site's cell of ids whose readings reach no twin.
+    pub(crate) async fn report_unknown(&self, ids: Vec<TwinId>) {
         if !ids.is_empty()
             && let Ok(Some(cell)) = self.cell.cell_of_site(&SiteId::default_site())
         {

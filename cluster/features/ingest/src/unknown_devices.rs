@@ -62,7 +62,7 @@ impl Raised {
 fn alarm(ids: &[TwinId], definitions: &Definitions, now: WallTime) -> Alarm {
     let members = [
         ("unwatched".into(), i64::try_from(ids.len()).unwrap_or(i64::MAX).into()),
-        ("reason".into(), "their ids have no twin; see `twinctl messages`".into()),
+        ("reason".into(), "their ids have no twin; see `twinctl messages`, or the boxes' maps".into()),
     ];
     let fallbacks: BTreeSet<u64> = definitions.policies.iter().map(|policy| policy.number).collect();
     Alarm {

@@ -145,6 +145,7 @@ impl Gateway {
             Connector::new(options, QuicSettings { large_packets, endpoint }, nodes, Arc::clone(&gateway.shared))?;
         *gateway.running.session.lock() = Some(tokio::spawn(connector.run()));
         tokio::spawn(crate::availability::run(Arc::clone(&gateway.shared)));
+        tokio::spawn(crate::unknown_devices::run(Arc::clone(&gateway.shared)));
         Ok(gateway)
     }
 

@@ -75,6 +75,7 @@ mod session;
 mod shared;
 mod status;
 mod stay;
+mod unknown_devices;
 mod update;
 
 pub use crate::availability::Availability;

@@ -21,6 +21,7 @@ use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::Class;
 use crate::readings::PendingReads;
 use crate::receipt::NotAcked;
+use crate::unknown_devices::UnknownDevices;
 
 /// The state shared by the gateway handle, the session and the writer thread.
 pub(crate) struct GatewayShared {
@@ -34,6 +35,8 @@ pub(crate) struct GatewayShared {
     pub(crate) availability: Mutex<Tracker>,
     /// Notified when a device's availability has changed.
     pub(crate) availability_wake: Notify,
+    /// Lock order: after `core`.
+    pub(crate) unknown_devices: UnknownDevices,
     /// The path dictionary, shared with `core`, so that tasks can encode and send messages without locking `core`.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -105,6 +108,7 @@ impl GatewayShared {
             calls: tokio::sync::Semaphore::new(crate::limits::CALLS_IN_FLIGHT),
             availability: Mutex::default(),
             availability_wake: Notify::new(),
+            unknown_devices: UnknownDevices::default(),
             clock,
             entropy,
             trace_batch,

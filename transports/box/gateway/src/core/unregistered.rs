@@ -140,6 +140,10 @@ impl GatewayCore {
         }
     }
 
+    pub(crate) const fn has_refused_devices(&self) -> bool {
+        self.refused.count > 0
+    }
+
     /// Returns the node's refusal if all of the new messages belong to refused devices, and would exceed those devices'
     /// share of the outbox. If any message belongs to a device that is not refused, all are admitted.
     pub(crate) fn admit_refused(&mut self, drafts: &mut MessageDrafts, now: Duration) -> Result<(), Refusal> {

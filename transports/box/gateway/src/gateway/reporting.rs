@@ -195,6 +195,7 @@ impl Gateway {
                     return None;
                 }
                 core.ages.read_clock(&*self.shared.clock, now);
+                crate::unknown_devices::note(&self.shared, core, drafts.as_ref()?);
                 if let Err(refusal) = core.admit_refused(drafts.as_mut()?, now) {
                     return Some(Err(ReportError::Invalid(refusal)));
                 }
