@@ -1,7 +1,7 @@
 // An alarm in words: its title, values, state and address.
 import { badge, h, link, to, when } from './parts.js';
 import { keys, properties } from './progress.js';
-import { formatted, inUnits, nearestLimit, withOwnLimits } from './values.js';
+import { formatted, inUnits } from './values.js';
 import { descriptionsOf, deviceTitle, vocabulary } from './vocabulary.js';
 import { current, hasText, t } from './words.js';
 
@@ -36,7 +36,7 @@ export const personName = by => (by ?? '').replace(/(.*) \(by link\)$/, (_, name
 /** @param {unknown} value @returns {string} */
 const readable = value => Array.isArray(value) ? value.map(readable).join(', ') : formatted(value);
 
-/** A line for each of an alarm's details, such as "Temperature was 9.0 °C; the limit is 8.0 °C". @param {Named & Pick<Alarm, 'site' | 'deviceId' | 'details'>} alarm */
+/** A line for each of an alarm's details, such as "Temperature was 9.0 °C; the limit is 8.0 °C". @param {Named & Pick<Alarm, 'site' | 'deviceId' | 'details' | 'limits'>} alarm */
 export function alarmDetails(alarm, described = descriptionsOf(alarm.deviceId), reading = ruleWords(alarm)?.property) {
   const { details, site } = alarm, limitTags = Object.values(described).flatMap(({ minTag, maxTag }) => [minTag, maxTag]);
   if (details == null) return null;
@@ -48,9 +48,9 @@ export function alarmDetails(alarm, described = descriptionsOf(alarm.deviceId), 
       if (['reason', 'property'].includes(name)) return h('p', name === 'reason' ? t('Reason') : t('Value'), ': ', readable(value));
       return !limitTags.includes(name) && h('p', keys(pointer).join(' ').replace(/(?<=[a-z])[A-Z](?=[a-z])/g, initial => ` ${initial.toLowerCase()}`), ': ', readable(value));
     }
-    const description = inUnits(withOwnLimits(described[name], { ...details }), site, name !== reading), { limit, margin } = nearestLimit(Number(value), description);
+    const description = inUnits(described[name], site, name !== reading), limit = alarm.limits?.[name];
     const words = { name: description.title ?? name, value: formatted(value, description), limit: formatted(limit, description) };
-    return h('p', margin < 0 ? t('{name} was {value}; the limit is {limit}', words) : t('{name} was {value}', words));
+    return h('p', limit !== undefined ? t('{name} was {value}; the limit is {limit}', words) : t('{name} was {value}', words));
   });
 }
 

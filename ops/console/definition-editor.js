@@ -1,7 +1,6 @@
 // The form that creates, edits, tests and deletes a definition.
-import { approve, askApproved, effectsOf } from './coverage.js';
 import { definitionFields } from './definition-forms.js';
-import { Refusal, ask, get, may, path } from './node.js';
+import { Refusal, ask, editDefinition, get, may, path } from './node.js';
 import { confirm, count, enable, folded, h, link, many, say, setText, to } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Definition} Definition */
@@ -38,7 +37,7 @@ export const members = ({ name, revision, cells, endpoint, paused, warnings, pre
   Object.fromEntries(Object.entries(rest).sort(([a], [b]) => FIRST_MEMBERS.indexOf(b) - FIRST_MEMBERS.indexOf(a)));
 
 /** The buttons that act on a stored definition. @param {string} collection @param {Definition} definition @param {() => void} reload */
-function actions(collection, { name, paused }, reload) {
+function actions(collection, { name, paused, revision }, reload) {
   const { noun } = KINDS[collection];
   /** @param {string} verb @param {() => Promise<string>} request Returns the message. */
   const run = (verb, request) => async () => {
@@ -49,10 +48,9 @@ function actions(collection, { name, paused }, reload) {
   const test = run('test', () => ask('POST', path`/sinks/${name}/test`, undefined, TEST_TIMEOUT_MS)
     .then(({ error }) => error ? `The test message was not delivered: ${error}` : 'The receiver accepted the test message.'));
   const resume = run('resume', () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`));
-  const remove = async () => {
-    const { warnings } = await effectsOf({ effects: { removedDefinitions: [`${collection}/${name}`] } });
+  const remove = () => {
     const effect = ['roles', 'policies', 'sign-in'].includes(collection) ? 'This takes effect at once.' : 'This also deletes its alarms, data points, state or queued items.';
-    confirm(`Delete ${noun} ${name}?`, [effect, ...warnings], `Delete ${noun}`, run('delete', () => askApproved('DELETE', addressOf(collection, name)).then(() => `Deleted ${noun} ${name}.`)));
+    confirm(`Delete ${noun} ${name}?`, [effect], `Delete ${noun}`, run('delete', () => editDefinition('DELETE', addressOf(collection, name), revision).then(() => `Deleted ${noun} ${name}.`)));
   };
 
   return [collection === 'sinks' && h('button', { type: 'button', onclick: test }, 'Test'), paused && h('button', { type: 'button', onclick: resume }, 'Resume'),
@@ -92,7 +90,7 @@ export function editor(collection, edited, reload, hasOthers) {
   const json = h('label', { class: 'full' }, 'Definition (JSON)', text);
 
   /** The definition that this form may replace. */
-  let own = edited?.name;
+  let own = edited;
   const submit = async (/** @type {any} */ event) => {
     event.preventDefault();
     clearTimeout(counting);
@@ -103,25 +101,19 @@ export function editor(collection, edited, reload, hasOthers) {
     const body = new Blob([text.value], { type: 'application/json' }), address = addressOf(collection, name.value);
     try {
       if (event.submitter === test) return result.append(h('span', testResult(await ask('POST', `${address}/test`, body, TEST_TIMEOUT_MS))));
-      if (name.value !== own && (await loadAll(collection)).some(one => one.name === name.value)) {
-        wrong.textContent = `A ${noun} named ${name.value} already exists. Select it in the list to edit it.`;
-        return;
-      }
-      const draft = new Blob([`{"effects":{},"definitions":[{"kind":"${collection}","name":"${name.value}","definition":`, body, '}]}'], body);
       result.textContent = 'Checking devices…';
-      const effects = await approve(`${noun} ${name.value}`, draft);
-      result.textContent = '';
-      if (!effects) return;
-      own = name.value;
-      const { secret, readings, send, format, warnings = [] } = await (effects.length ? askApproved : ask)('PUT', address, body);
+      const saved = await editDefinition('PUT', address, own?.name === name.value ? own.revision : undefined, body).finally(() => result.textContent = '');
+      const { secret, readings, send, format, warnings = [] } = own = saved;
       fields?.saved();
       const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';
       result.append(h('span', `Saved ${noun} ${name.value}.`, omitsAlarms && ' It sends no alarms, because it has readings: add "send": ["alarm"] for both.',
-        secret && [' Its signing secret is shown only once: ', h('code', secret)], [...warnings, ...effects].map((/** @type {string} */ text) => [' ', h('mark', text)])));
+        secret && [' Its signing secret is shown only once: ', h('code', secret)], warnings.map((/** @type {string} */ text) => [' ', h('mark', text)])));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      setText(wrong, refusal.message);
+      const conflict = own?.name === name.value ? `Somebody has changed this ${noun} since you opened it. Copy your edit, and reload the page.`
+        : `A ${noun} named ${name.value} already exists. Select it in the list to edit it.`;
+      setText(wrong, refusal.status === 412 ? conflict : refusal.message);
     } finally {
       [test, save].forEach(enable);
     }

@@ -4,6 +4,8 @@ import { t } from './words.js';
 const SCOPES = ['read', 'steer', 'operate'];
 /** Longer than a node waits for a failover. */
 const ANSWER_TIMEOUT_MS = 15_000;
+/** Longer than the node takes to check an edit against all twins. */
+export const EDIT_TIMEOUT_MS = 70_000;
 /** Responses are not cached, and the token follows no redirect. @type {RequestInit} */
 const PRIVATE = { cache: 'no-store', credentials: 'same-origin', redirect: 'manual' };
 
@@ -69,8 +71,22 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
   } catch {
     // A proxy's error page.
   }
+  const loss = /^loses-(\w+)$/.exec(problem?.code ?? '')?.[1];
+  if (loss) return send(method, await withConsent(address, loss, problem?.detail ?? ''), headers, body, timeoutMs);
   const status = answer.type === 'opaqueredirect' ? 302 : answer.status;
   throw new Refusal(status, problem?.code ?? 'unknown', problem?.detail ?? proxyError(status), problem?.pointer);
+}
+
+/** Asks whether to accept a loss that the node has refused, and adds the consent to the address. @param {string} address @param {string} kind @param {string} detail */
+async function withConsent(address, kind, detail) {
+  const { confirm } = await import('./parts.js'), effects = detail.split('; ').slice(0, -1);
+  const isAccepted = await new Promise(resolve => confirm(kind === 'coverage' ? t('Leave devices unwatched?') : t('Delete data for good?'), effects, t('Continue anyway'), () => resolve(true))
+    .addEventListener('close', () => resolve(false)));
+  if (!isAccepted) throw new Refusal(409, 'not-confirmed', t('Nothing was changed.'));
+
+  const [route, query] = address.split('?'), parameters = new URLSearchParams(query);
+  parameters.set('discard', [...parameters.getAll('discard'), kind].join());
+  return `${route}?${parameters}`;
 }
 
 /** Explains an error without a problem body, which only a proxy sends. @param {number} status */
@@ -96,6 +112,10 @@ export const patchIfMatch = (path, etag, body) => send('PATCH', `api/v1${path}`,
 
 /** A PUT that fails with 412 if the twin exists. @param {string} path @param {unknown} body */
 export const create = (path, body) => send('PUT', `api/v1${path}`, { ...authentication(secret), 'If-None-Match': '*' }, body);
+
+/** Edits or deletes a definition. Fails with 412 unless it has this revision, or, without one, does not exist. @param {string} method @param {string} path @param {number | undefined} revision @param {unknown} [body] */
+export const editDefinition = (method, path, revision, body) =>
+  send(method, `api/v1${path}`, { ...authentication(secret), ...revision ? { 'If-Match': `"${revision}"` } : { 'If-None-Match': '*' } }, body, EDIT_TIMEOUT_MS);
 
 /** Puts ids and names into a path. @param {TemplateStringsArray} texts @param {...string} values */
 export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));

@@ -2,14 +2,14 @@
 import { isOnline } from './availability.js';
 import { boxesSection, loadBoxes } from './boxes.js';
 import { connectionCard, loadSurroundings, placementCard } from './connection.js';
-import { approve, loadLapses } from './coverage.js';
+import { loadLapses } from './coverage.js';
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
 import { chosenKind, kindSwitch, kindTable, loadKinds, loadSeries, unknownDevices } from './kinds.js';
 import { card, head } from './layout.js';
 import { isLive } from './live.js';
 import { loadMutes, muteButton, muteLines } from './mutes.js';
-import { Refusal, ask, get, may, path } from './node.js';
+import { EDIT_TIMEOUT_MS, Refusal, ask, get, may, path } from './node.js';
 import { loadOpenAlarms } from './open-alarms.js';
 import { loadOverruledEdits, overruledEdits } from './overruled-edits.js';
 import { dialog, h, link, notice, technical, to, when } from './parts.js';
@@ -118,8 +118,7 @@ function editButton({ id, tags = {}, timeZone }, reload) {
   const onclick = () => {
     const zone = h('input', { value: timeZone, placeholder: 'Europe/Berlin' }), text = h('textarea', { rows: 5, spellcheck: 'false' }, JSON.stringify(tags, null, 2));
     dialog(`Time zone and tags of ${id}`, [['Time zone (empty: UTC)', zone], ['Tags (JSON)', text]], 'Save', async () => {
-      const edited = JSON.parse(text.value);
-      if (await approve(id, { effects: { siteTags: { [id]: edited } } })) await ask('PUT', path`/sites/${id}`, { timeZone: zone.value.trim() || null, tags: edited }).then(reload);
+      await ask('PUT', path`/sites/${id}`, { timeZone: zone.value.trim() || null, tags: JSON.parse(text.value) }, EDIT_TIMEOUT_MS).then(reload);
     });
   };
   return may('operate') && h('button', { onclick, 'aria-label': 'Edit time zone and tags' }, 'Edit');

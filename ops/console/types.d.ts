@@ -59,7 +59,7 @@ export type HistoryEntry = {
 export type Stamp = { at: string; by: string | null };
 export type AlarmOccurrence = {
   site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
-  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null; ending?: string; notes?: Note[];
+  limits?: Record<string, number>; approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null; ending?: string; notes?: Note[];
 };
 export type Note = Stamp & { text: string };
 export type Mute = { deviceId: string | null; from: string; until: string; by: string; reason: string };

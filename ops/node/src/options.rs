@@ -18,6 +18,7 @@ use crate::limits::{OBSERVERS_MAX, UNREAD_TIMEOUT};
 
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct NodeOptions {
     /// The directory for all durable data: the data files, the CA and the admin token. Created if absent. Each node
     /// needs its own.
@@ -75,6 +76,8 @@ pub struct NodeOptions {
     pub sink_hosts: Vec<AllowedHost>,
     /// For simulations: the factor by which the delays in delivering notifications are shortened.
     pub delivery_speedup: Option<u32>,
+    /// For simulations that test the twins' marks alone: no write is refused as a loss. Has no flag.
+    pub skips_loss_checks: bool,
     /// The rate at which the node sends contents to all gateways together, in bytes per second; 0 pauses sending.
     pub content_rate: u64,
     /// The program that runs behaviours and parses workbooks. The default is the current executable, which must then
@@ -185,6 +188,7 @@ impl NodeOptions {
             advertise: None,
             sink_hosts: Vec::new(),
             delivery_speedup: None,
+            skips_loss_checks: false,
             content_rate: twin_content_delivery::limits::NODE_RATE_DEFAULT,
             runner: RunnerCommand::this_program(),
             cluster: ClusterOptions::default(),

@@ -29,6 +29,7 @@ pub use connections::forwarded::ForwardedStreams;
 pub use connections::server::{RestServer, RestTls};
 pub use connections::starting::answering;
 pub use connections::workers::HttpWorkers;
+pub use handlers::writing_routes;
 pub use openapi::pages::openapi_json;
 pub use routing::forward::{ActiveNode, ClusterRouting, NodeRouting, SingleNodeRouting};
 pub use state::RestOptions;

@@ -441,3 +441,9 @@ pub const CONFIG_DEFINITIONS_MAX: usize = 512;
 
 /// Time span, in milliseconds, of the readings that an alarm's page shows and that an alarm link grants access to.
 pub(crate) const ALARM_READINGS_MS: u64 = 6 * 3_600_000;
+
+/// Number of times that an edit of a definition is checked for losses, if other edits keep overtaking it.
+pub(crate) const EDIT_ATTEMPTS_MAX: usize = 8;
+
+/// The stored length of a configuration folder's name: the longest file name on Linux.
+pub(crate) const FOLDER_NAME_BYTES_MAX: usize = 255;

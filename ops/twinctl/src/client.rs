@@ -10,20 +10,27 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, BatchLine, BatchResults, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
+use twin_core::loss::{Consent, LossKind};
 use twin_small_file::{read_given_file, read_given_text, trusted_certificates};
 
 use crate::cli::ConnectionArgs;
 use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, HANDOVER_RETRY_TIME, INSPECT_TIMEOUT, NODES_MAX, PROBE_TIMEOUT, TOKEN_BYTES_MAX};
 use crate::probes::{NodeProbes, ProbeOutcome};
+use crate::prompt::{confirm, is_attended};
 
 /// Sends requests to the nodes of one cluster.
+#[derive(Clone)]
 pub(crate) struct Client {
     rest: twin_client::Client,
     /// The selected cell, which [`Self::of_cell`] adds to request paths.
     cell: Option<String>,
     /// The background probes of the nodes, shared with the clients that [`Self::at`] returns.
     probes: NodeProbes,
+    /// The losses that `--discard` accepts, which are sent with every write.
+    consent: Consent,
+    /// Whether a person can be asked to accept a further loss.
+    may_ask: bool,
 }
 
 /// A response with a 2xx status.
@@ -38,6 +45,8 @@ pub(crate) struct SuccessResponse {
     pub(crate) replayed: bool,
     /// The maximum staleness of the replica that was read, in milliseconds; `None` if the data is current.
     pub(crate) staleness_ms: Option<u64>,
+    /// After a step of a checked plan, the revision for the next step.
+    pub(crate) checked: Option<u64>,
     /// The body.
     pub(crate) body: String,
 }
@@ -92,7 +101,17 @@ impl Client {
         options.ca = ca;
         options.user_agent = concat!("twinctl/", env!("CARGO_PKG_VERSION")).into();
         let rest = twin_client::Client::new(options)?.retrying_handovers_for(HANDOVER_RETRY_TIME);
-        Ok(Self { rest, cell: None, probes: NodeProbes::default() })
+
+        let consent = connection.discard.iter().filter_map(|kind| kind.loss()).fold(Consent::default(), Consent::with);
+        let may_ask = is_attended() && !connection.json && !connection.yes;
+        Ok(Self { rest, cell: None, probes: NodeProbes::default(), consent, may_ask })
+    }
+
+    /// Returns a client for the steps of a plan that the user has confirmed, and the node has checked at `revision`.
+    pub(crate) fn for_plan(&self, revision: Option<u64>) -> Self {
+        let mut client = Self { may_ask: false, ..self.clone() };
+        client.consent.checked_at = revision;
+        client
     }
 
     /// Reorders the addresses to start with the first ready node, or else the first that responds, or else the last.
@@ -159,7 +178,7 @@ impl Client {
 
     /// Returns a client for this address only. Fails if the token would be sent unencrypted.
     pub(crate) fn at(&self, base: &str) -> Result<Self, CommandError> {
-        Ok(Self { rest: self.rest.at(read_urls(base)?), cell: None, probes: self.probes.clone() })
+        Ok(Self { rest: self.rest.at(read_urls(base)?), cell: None, ..self.clone() })
     }
 
     /// Sends a GET and accepts any status.
@@ -185,23 +204,37 @@ impl Client {
         self.ask(Request::get(path))
     }
 
-    /// Sends a request and reads the whole response.
+    /// Sends a request and reads the whole response. If the node refuses a loss, asks the user, and repeats the request
+    /// with their consent.
     pub(crate) fn ask(&self, request: Request) -> Result<SuccessResponse, CommandError> {
-        let response = self.rest.send(&request)?;
+        let mut consent = self.consent;
+        let response = loop {
+            let result = self.rest.send(&consenting(request.clone(), consent));
+            let problem = result.as_ref().err().and_then(twin_client::Error::problem).filter(|_| self.may_ask);
+            let loss =
+                problem.and_then(|problem| LossKind::of_code(problem.code.as_deref()?).zip(problem.detail.as_ref()));
+            let Some((kind, detail)) = loss.filter(|(kind, _)| !consent.allows(*kind)) else { break result? };
+
+            eprintln!("warning: {}", detail.rsplit_once("; ").map_or(&**detail, |(effect, _remedy)| effect));
+            confirm("Continue?")?;
+            consent = consent.with(kind);
+        };
+
+        let checked = response.header("twinmesh-checked").and_then(|revision| revision.parse().ok());
         let wait = response.header("wait-outcome").map(ToOwned::to_owned);
         let replayed = response.is_replayed();
         let staleness_ms = response.staleness_ms();
         let url = response.url;
         let status = response.status.as_u16();
         match String::from_utf8(response.body) {
-            Ok(body) => Ok(SuccessResponse { url, status, wait, replayed, staleness_ms, body }),
+            Ok(body) => Ok(SuccessResponse { url, status, wait, replayed, staleness_ms, checked, body }),
             Err(error) => Err(CommandError::Answer { url, reason: error.to_string() }),
         }
     }
 
     /// Returns a client that retries requests for up to `time`, where that is safe.
     pub(crate) fn retrying_for(&self, time: Duration) -> Self {
-        Self { rest: self.rest.retrying_for(time), cell: self.cell.clone(), probes: self.probes.clone() }
+        Self { rest: self.rest.retrying_for(time), ..self.clone() }
     }
 
     /// Follows an event stream.
@@ -220,7 +253,8 @@ impl Client {
         route: &str,
         items: impl IntoIterator<Item = BatchLine<'a>>,
     ) -> Result<BatchResults<T>, CommandError> {
-        Ok(self.rest.send_batch(Request::new(Method::POST, self.of_cell(ApiPath::new(route))), items)?)
+        let request = Request::new(Method::POST, self.of_cell(ApiPath::new(route)));
+        Ok(self.rest.send_batch(consenting(request, self.consent), items)?)
     }
 
     /// Sends a request whose response is a stream of media type `wanted`. Returns the responding URL and the stream.
@@ -228,6 +262,11 @@ impl Client {
         let response = self.rest.open(request, wanted)?;
         Ok((response.url, response.body))
     }
+}
+
+fn consenting(request: Request, consent: Consent) -> Request {
+    let checked = consent.checked_at.map(|revision| revision.to_string());
+    request.query_of_write("discard", consent.discard().as_deref()).query_of_write("checked", checked.as_deref())
 }
 
 fn missing(option: &str, variable: &str) -> CommandError {

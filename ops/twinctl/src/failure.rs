@@ -149,8 +149,9 @@ impl From<twin_client::Error> for CommandError {
 }
 
 /// Rewrites a node's error message to name `twinctl` flags and commands instead of REST parameters and routes.
-fn with_flags(detail: &str) -> String {
+pub(crate) fn with_flags(detail: &str) -> String {
     detail
+        .replace("add the parameter discard=", "add --discard ")
         .replace("(cascade=true)", "(--cascade)")
         .replace("use ?partial=true", "use --partial")
         .replace("use replace", "use --replace")

@@ -14,6 +14,7 @@ mod input;
 mod limits;
 mod pretty;
 mod probes;
+mod prompt;
 mod signals;
 mod store;
 mod table;

@@ -3,14 +3,15 @@
 
 use twin_core::value::{Number, Value};
 
-use crate::columns::{Column, ColumnRole};
+use crate::columns::{Column, ColumnRole, ListField};
 use crate::dates::with_month_number;
+use crate::held::{HeldType, HeldValues};
 use crate::options::ColumnType;
 use crate::problem::{ListProblem, quoted};
 use crate::respelled::{DateOrder, NumericDate, is_iso_date, proven_order, without_time};
 use crate::sheet::{Cell, CellKind};
 use crate::table::Table;
-use crate::typing::{convert, decimal_mark};
+use crate::typing::{ColumnEvidence, convert, decimal_mark};
 
 /// Minimum number of digits at which a whole number counts as a barcode or a serial number.
 const CODE_DIGITS_MIN: usize = 8;
@@ -78,6 +79,40 @@ fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
 }
 
 impl Table {
+    /// The type of column `at` according to the values that the listed twins hold in `field`, as in a price list. `None`
+    /// if they hold none, or a mix.
+    ///
+    /// # Errors
+    /// The column's dates are not written like the twins', and cannot be converted.
+    pub fn held_type(
+        &self,
+        at: usize,
+        field: &ListField,
+        held: &HeldValues,
+    ) -> Result<Option<ColumnType>, ListProblem> {
+        let header = self.sheet.cell(0, at).text.to_owned();
+        let column = Column { header, role: ColumnRole::Ignored, is_role_given: true, given_type: None };
+        let cells = self.rows.iter().filter_map(|row| Some((self.line(*row), self.cell(*row, at).ok()??)));
+        let evidence = ColumnEvidence {
+            column: &column,
+            field,
+            held,
+            cells: cells.clone(),
+            all_cells: cells,
+            decimal: None,
+            quotes_mark_text: false,
+            lacks_site_key: false,
+            is_site: &|_| false,
+        };
+
+        Ok(match held.types() {
+            [(HeldType::Text, _)] => Some(evidence.decide()?.0),
+            [(HeldType::Number, _)] => Some(ColumnType::Number(None)),
+            [(HeldType::Boolean, _)] => Some(ColumnType::Boolean),
+            _ => None,
+        })
+    }
+
     /// Parses the values of column `at`, one for each of [`Self::rows`]. Numbers may be followed by `unit`.
     ///
     /// # Errors

@@ -142,7 +142,7 @@ pub struct DeviceReplacement {
     /// properties that reference content are copied.
     pub same_model: Option<bool>,
     /// Proceeds even if an unfinished bulk change has yet to reach the old device, or the new device already has
-    /// desired properties.
+    /// desired properties, or a binding limit that the old device lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
 }

@@ -21,6 +21,7 @@ pub struct Client {
     nodes: Arc<NodeSelector>,
     pub(crate) retry_for: Duration,
     retries_only_handovers: bool,
+    discard: Option<Arc<str>>,
 }
 
 impl Client {
@@ -37,7 +38,8 @@ impl Client {
         }
         let nodes = Arc::new(NodeSelector::new(options.urls.clone()));
         let retry_for = options.retry_for;
-        Ok(Self { transport: Arc::new(Transport::new(options)), nodes, retry_for, retries_only_handovers: false })
+        let transport = Arc::new(Transport::new(options));
+        Ok(Self { transport, nodes, retry_for, retries_only_handovers: false, discard: None })
     }
 
     /// Returns a client for other nodes of the same cluster, sharing the token, CA and connections.
@@ -55,6 +57,12 @@ impl Client {
     /// call immediately, which suits interactive use.
     pub fn retrying_handovers_for(&self, retry_for: Duration) -> Self {
         Self { retry_for, retries_only_handovers: true, ..self.clone() }
+    }
+
+    /// Returns a client whose writes accept these losses, such as `coverage,readings`. Other clients' writes are refused
+    /// with `loses-KIND` if they would lose something.
+    pub fn discarding(&self, kinds: &str) -> Self {
+        Self { discard: Some(kinds.into()), ..self.clone() }
     }
 
     /// Returns a copy of this client with its own connection pool.
@@ -107,7 +115,10 @@ impl Client {
     fn retry<T>(&self, request: &Request, send: impl Fn(&str, &Request) -> Result<T, Error>) -> Result<T, Error> {
         let mut backoff = RetryTimer::begin(self.retry_for);
         let mut tries = RetryState::new(request.safety.clone());
-        let mut request = Cow::Borrowed(request);
+        let mut request = match &self.discard {
+            Some(kinds) => Cow::Owned(request.clone().query_of_write("discard", Some(kinds))),
+            None => Cow::Borrowed(request),
+        };
         let reads = request.safety == RetrySafety::Reads;
 
         loop {

@@ -93,6 +93,12 @@ impl Request {
         self
     }
 
+    /// Adds a query parameter to a write, if there is a `value`. A read is unchanged. `discard` accepts a loss.
+    pub fn query_of_write(mut self, key: &str, value: Option<&str>) -> Self {
+        self.path = self.path.query_if(key, value.filter(|_| self.safety != RetrySafety::Reads));
+        self
+    }
+
     /// Adds a header.
     pub fn header(mut self, name: impl AsRef<str>, value: impl Into<String>) -> Self {
         self.headers.push((name.as_ref().to_owned(), value.into()));

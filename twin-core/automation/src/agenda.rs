@@ -16,6 +16,7 @@ use crate::phase::RulePhase;
 use crate::points::{Point, step_of, withdraw_confirmation};
 use crate::store::{EditId, Outcome};
 use crate::time::SiteTime;
+use crate::turn::Mark;
 
 record! {
     /// A twin's reminders, rule states, alarms, and the current step of each series.
@@ -61,6 +62,8 @@ record! {
         /// The open alarms that redated readings would clear: each alarm's number, and the time of the first such
         /// reading. A reading is redated if its unusable timestamp is replaced by its arrival time.
         pub(crate) recoveries: Vec<(u64, WallTime)> = Vec::new(),
+        /// The properties that have been under a binding limit.
+        pub(crate) mark: Option<Box<Mark>> = None,
     }
 }
 
@@ -294,11 +297,17 @@ impl Agenda {
             && self.behaviour.is_none()
             && self.history.is_empty()
             && self.watch.is_none()
+            && self.mark.is_none()
             && self.offline.is_none()
             && self.sensor_alarm_due.is_none()
             && self.wake_at.is_none()
             && self.heard_until.is_none()
             && self.backlog_until.is_none()
+    }
+
+    /// Whether the twin is marked as having had a binding limit, for this property or, without a `path`, for any.
+    pub fn is_marked(&self, path: Option<&Path>) -> bool {
+        self.mark.as_ref().is_some_and(|mark| path.is_none_or(|path| mark.of(path).is_some()))
     }
 
     /// The times at which the twin's stored call responses expire, latest first.

@@ -8,7 +8,7 @@ use twin_core::json::compact_len;
 use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::refusal::Refusal;
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 
 use crate::definitions::{Definitions, LinkedAlarm};
 use crate::ending::Ending;
@@ -182,6 +182,8 @@ record! {
         pub ending: Option<Ending> = None,
         /// The additional receivers of a lapse's alarm.
         pub audience: Option<Box<Audience>> = None,
+        /// For each property in `details` that was beyond a limit when the alarm opened, that limit.
+        pub limits: Members = Members::new(),
     }
 }
 
@@ -208,6 +210,7 @@ impl Alarm {
             notes: Vec::new(),
             ending: None,
             audience: None,
+            limits: Members::new(),
         }
     }
 

@@ -8,7 +8,6 @@
 mod limits;
 
 use std::cell::RefCell;
-use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::Severity;
@@ -21,10 +20,11 @@ use twin_core::view::{Scalar, SectionWalk};
 
 pub use self::limits::LimitPair;
 use crate::agenda::Agenda;
-use crate::definitions::{APPLIED_TAG, Definitions, Rule, Trigger, TwinLimit};
+use crate::definitions::{Definitions, Rule, Trigger, TwinLimit};
 use crate::evaluator::RuleCondition;
 use crate::fields::{TwinFields, dotted, section_name};
 use crate::limits::{TWIN_SERIES_MAX, UNHEARD_MS_MAX};
+use crate::time::SiteTime;
 use crate::turn::is_mapped;
 
 /// The reasons why a coverage pair may be unwatched, in the order in which they are checked.
@@ -48,7 +48,7 @@ pub enum LapseCause {
     Untagged,
     /// The alarm would reach nobody.
     Unrouted,
-    /// No rule would notify a person of a reading just beyond a binding limit.
+    /// No rule would notify a person of a reading just beyond a binding limit, or the twin has lost that limit.
     Unguarded,
     /// The value is beyond a binding limit, and no rule reports that.
     Outside,
@@ -198,6 +198,11 @@ pub trait CoverageFacts {
     /// limits.
     fn clock(&self) -> Option<AuditClock>;
 
+    /// The time on the site's clock, if it can be read.
+    fn site_time(&self) -> Option<SiteTime> {
+        None
+    }
+
     /// The current offset of the site's time zone from UTC, or `None` if the site has no time zone.
     fn utc_offset_s(&self) -> Option<i32>;
     /// The reason why this alarm of the twin would reach nobody; `None` if there is no routing fault.
@@ -225,7 +230,9 @@ pub fn coverage(
     let mut pairs: Vec<_> = selecting.into_iter().filter_map(|rule| subject.rule_pair(rule)).collect();
     pairs.extend(subject.untagged_pairs(others, &pairs));
     pairs.extend(subject.limit_pairs(&pairs));
-    if subject.is_removed(&pairs) {
+    pairs.extend(subject.lost_pairs());
+    // A device whose row was removed from its table is watched only while its readings arrive.
+    if pairs.iter().filter_map(CoveragePair::cause).any(|cause| cause <= LapseCause::Unknown) && twin.is_retired() {
         return Vec::new();
     }
     pairs.extend(subject.series_pairs());
@@ -284,17 +291,6 @@ impl Subject<'_> {
             || series.any(|series| series.is_meant_for(self.twin))
             || self.definitions.maps_property(self.id, self.twin, path)
             || self.was_recorded(path)
-    }
-
-    /// Returns true if the device was deliberately left without a gateway, by removing its row from the device list.
-    fn is_removed(&self, pairs: &[CoveragePair]) -> bool {
-        static REMOVED: LazyLock<Path> = LazyLock::new(|| Path::from_keys([APPLIED_TAG, "removed"]));
-
-        pairs.iter().any(|pair| pair.lapse.is_some())
-            && matches!(self.twin.section(SectionKind::Tags, &REMOVED), Some(Scalar::Text(id)) if id == self.id.as_str())
-            && (self.facts.unheard_ms().is_none()
-                || matches!(self.facts.link(), DeviceLink::Detached | DeviceLink::Abandoned)
-                    && self.device_lapse(false, &[]).is_some_and(|lapse| lapse.cause <= LapseCause::Unserved))
     }
 
     /// Checks the coverage of one rule. Returns `None` if the rule does not apply to the twin.

@@ -12,7 +12,7 @@ pub enum Ending {
     Recovered,
     /// A person or token cleared the alarm.
     Manual,
-    /// The rule, or a limit that it reads, was edited.
+    /// The rule, a limit that it reads, or a map of the device's box was edited.
     Edited,
     /// The rule, behaviour or map does not cover the twin any more.
     Deselected,

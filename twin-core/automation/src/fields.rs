@@ -61,6 +61,16 @@ impl<'a> TwinFields<'a> {
         self.text_tag("replaces")?.parse().ok()
     }
 
+    /// Whether the device has replaced another, or was moved by a table of devices.
+    pub fn is_successor(self) -> bool {
+        self.replaces().is_some() || self.applied("was").is_some()
+    }
+
+    /// Whether the device's row was removed from a table of devices.
+    pub(crate) fn is_retired(self) -> bool {
+        matches!((self.applied("removed"), self.ids()), (Some(Scalar::Text(id)), Some(ids)) if id == ids.twin)
+    }
+
     pub(crate) fn predecessor(self) -> Option<crate::departure::Predecessor> {
         Some((self.replaces()?, self.text_tag("replacesIncarnation").and_then(|text| text.parse().ok())))
     }

@@ -25,7 +25,9 @@
 //! - **An unknown value neither resets a rule's timer nor ends the rule** (`phase`).
 //! - **No recovery is reported falsely.** A rule's alarm ends as recovered only under the limits under which the rule's
 //!   condition last held (`evaluator::limits`).
-//! - ** learns what must raise an alarm from a template's limits**, and never from the rules that it checks
+//! - **A write of tags weakens no binding limit unasked** (`turn::write_checks`), and a twin remembers the limits that
+//!   it has had (`turn::marks`).
+//! - **Coverage learns what must raise an alarm from a template's limits**, and never from the rules that it checks
 //!   (`coverage::limits`). A watch is compiled into ordinary rules, so there is one evaluator
 //!   (`definitions::template::watch`).
 //! - **History is immutable.** A deletion, replacement or retag stores a departure in the same log entry (`departures`
@@ -69,9 +71,9 @@ pub use body::{Body, beyond, invalid};
 pub use coverage::{AuditClock, CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, LimitPair, coverage};
 pub use definitions::{
     APPLIED_TAG, Admission, AlarmWords, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
-    FILTER_CODE_PREFIX, InitialValues, LimitHistory, LimitTag, MessageMap, OwnLimits, PAUSED_BY_BACKUP,
-    PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Schedule, Side, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls,
-    StoredDefinition, TemplateWords, TwinDescription,
+    FILTER_CODE_PREFIX, InitialValues, LimitChange, LimitHistory, LimitLoss, LimitTag, MessageMap, OwnLimits,
+    PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Schedule, Side, Sink, SinkFormat, SinkOAuth,
+    SinkTarget, SinkTls, StoredDefinition, SwappedTwin, TemplateWords, TwinDescription, TwinUnder,
 };
 pub use departure::{Departure, FormerEffects, FormerReading, Predecessor};
 pub use ending::Ending;

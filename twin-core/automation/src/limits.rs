@@ -365,6 +365,10 @@ pub const UNHEARD_MS_MAX: u64 = 25 * 3_600_000;
 /// only for display.
 pub(crate) const COLD_CELSIUS_MAX: f64 = 15.0;
 
+/// Without a `limitRange`, a device's own temperature limit may be this much looser than its template's limit. A lost
+/// minus sign or decimal point is further off.
+pub(crate) const LOOSER_CELSIUS_MAX: f64 = 10.0;
+
 /// The range of readings, in °C, that a watch treats as plausible by default. The error codes of probes, such as -127
 /// and 85, lie outside.
 pub(crate) const PLAUSIBLE_CELSIUS: std::ops::RangeInclusive<f64> = -45.0..=75.0;

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use twin_core::behaviour_call::CallResponse;
 use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
-use twin_core::ids::TwinId;
-use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
+use twin_core::history::MarkedLimit;
+use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId, TwinId};
 use twin_core::json::compact_len;
 use twin_core::numbers::WallTime;
 use twin_core::once::RequestFingerprint;
@@ -42,6 +42,8 @@ twin_core::requests! {
         Series -> Vec<SeriesView> { Series(series) => series },
         /// Lists the desired properties that rules hold.
         HeldValues -> Vec<HeldValue> { HeldValues(held) => held },
+        /// Lists the binding limits that the twin remembers.
+        MarkedLimits -> Vec<MarkedLimit> { MarkedLimits(marked) => marked },
         /// Creates or replaces a reminder. The response says whether it is new.
         PutReminder(NewReminder) -> (ReminderView, bool) { Reminder { view, is_new } => (view, is_new) },
         /// Deletes a reminder.
@@ -124,6 +126,8 @@ pub enum TwinResponse {
     Series(Vec<SeriesView>),
     /// The desired properties that rules hold.
     HeldValues(Vec<HeldValue>),
+    /// The binding limits that the twin remembers.
+    MarkedLimits(Vec<MarkedLimit>),
     /// The alarm after the action, and its site.
     Alarm {
         /// The twin's site.
@@ -257,6 +261,7 @@ impl TwinRequest {
             | Self::Series
             | Self::Messages
             | Self::HeldValues
+            | Self::MarkedLimits
             | Self::Assignment(_)
             | Self::Behaviour => HookRequestClass::Read,
             _ => HookRequestClass::Write,

@@ -2,13 +2,11 @@
 
 mod answer;
 
-use std::sync::Arc;
-
 use crate::alarm::Alarm;
 use crate::availability::Declaration;
 use crate::credentials::DeviceCredentials;
 use crate::fleet_change::FleetChangeStep;
-use crate::history::{Author, AuthoredCommand};
+use crate::history::{AuthoredCommand, Writer};
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version};
 use crate::once::IdempotentChange;
@@ -435,8 +433,8 @@ impl TwinCommand {
     /// Wraps a change of `tags` or `desired` with its author. Call this last: [`TwinCommand::By`] must wrap
     /// [`TwinCommand::Once`], not the reverse.
     #[must_use]
-    pub fn by(self, author: Arc<Author>) -> Self {
-        Self::By(Box::new(AuthoredCommand { author, command: self }))
+    pub fn by(self, writer: impl Into<Writer>) -> Self {
+        Self::By(Box::new(AuthoredCommand { writer: writer.into(), command: self }))
     }
 
     /// The command without its `By` wrapper, which holds the author.

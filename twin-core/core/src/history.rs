@@ -17,6 +17,8 @@ pub use row::{History, HistoryError};
 
 use crate::command::TwinCommand;
 use crate::fleet_change::combine;
+use crate::ids::{SiteId, TwinId};
+use crate::loss::Consent;
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::op::Op;
 use crate::section::{PropertyMetadata, Section, SectionTreeNode, SectionTreeObject};
@@ -55,11 +57,42 @@ crate::record! {
     }
 }
 
-/// A command together with its author.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AuthoredCommand {
+/// The caller of a write. Only the author is stored.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Writer {
     /// The author to record in the twin's history.
     pub author: Arc<Author>,
+    /// The losses that the caller accepts.
+    pub consent: Consent,
+    /// For a write of a replacement or a move, the twin whose place the written twin takes.
+    pub predecessor: Option<Arc<FormerTwin>>,
+}
+
+/// A twin that is being replaced or moved.
+#[derive(Debug, PartialEq, Eq)]
+pub struct FormerTwin {
+    /// The twin's id.
+    pub id: TwinId,
+    /// The twin's site.
+    pub site: SiteId,
+    /// The limits that the twin remembers, even if it has lost them.
+    pub marked: Vec<MarkedLimit>,
+}
+
+/// A property that has been under a binding limit, and the template of that limit.
+pub type MarkedLimit = (crate::path::Path, crate::ids::DefinitionName);
+
+impl From<Arc<Author>> for Writer {
+    fn from(author: Arc<Author>) -> Self {
+        Self { author, consent: Consent::default(), predecessor: None }
+    }
+}
+
+/// A command together with its caller.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AuthoredCommand {
+    /// The caller.
+    pub writer: Writer,
     /// A deletion, or a command that may change `tags` or `desired`, with or without an idempotency key.
     pub command: TwinCommand,
 }

@@ -27,6 +27,7 @@ pub mod json;
 pub mod knob;
 pub mod later_writes;
 pub mod limits;
+pub mod loss;
 pub mod mark;
 pub mod merge;
 pub mod msgpack;

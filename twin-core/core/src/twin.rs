@@ -192,7 +192,7 @@ impl Twin {
             TwinCommand::Delete { precondition } => return self.delete(&precondition, context),
             TwinCommand::Deregister { precondition } => return self.deregister(&precondition, context),
             TwinCommand::FleetStep(step) => return self.fleet_step(*step, context),
-            TwinCommand::By(authored) => return self.step(authored.command, context).by(&authored.author),
+            TwinCommand::By(authored) => return self.step(authored.command, context).by(&authored.writer.author),
             _ => {}
         }
         let evidence_at = self.activity_age_ms(&command).map(|age_ms| context.now.minus_ms(age_ms));
@@ -215,7 +215,7 @@ impl Twin {
     ) -> StepResult {
         match command {
             TwinCommand::Once(once) => self.step_once(*once, time(), context),
-            TwinCommand::By(authored) => self.run(authored.command, time, context).by(&authored.author),
+            TwinCommand::By(authored) => self.run(authored.command, time, context).by(&authored.writer.author),
             command => self.step(command, context),
         }
     }

@@ -11,7 +11,7 @@ use twin_core::grain::{CommitTicket, HookEffects, TurnHook};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::twin::Twin;
-use twin_storage::families::{Family, gateway, site};
+use twin_storage::families::{Family, feature, gateway, site};
 use twin_storage::{GroupReader, RowChange};
 
 use super::definition::Features;
@@ -106,6 +106,12 @@ impl HookContext {
     pub fn has_system_alarms(&self, site: &SiteId) -> bool {
         let row = self.reader.get(Family::Site, &site::key(site)).ok().flatten();
         row.and_then(|row| decode::<SiteRow>("site", &row).ok()).is_none_or(|row| row.has_system_alarms)
+    }
+
+    /// Returns whether the cluster has this release's version, according to the local registry replica.
+    pub fn has_newest_version(&self) -> bool {
+        // Only this release's version is stored; a node stops in a newer cluster.
+        self.registry.get(feature::FAMILY, &feature::VERSION).is_ok_and(|row| row.is_some())
     }
 
     /// Returns whether a gateway was removed, or has no row. `false` if its row cannot be read.

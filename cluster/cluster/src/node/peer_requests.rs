@@ -116,6 +116,8 @@ twin_core::requests! {
         Voters(CellId) -> NewestVoters,
         /// Asks a node to confirm that it runs this release, and optionally to raise its state file's format.
         PrepareVersion { raises_format: bool } -> (),
+        /// Asks a node for the sites in its replica of a further cell, each with its epoch.
+        Sites(CellId) -> BTreeSet<(SiteId, u64)>,
     }
 }
 
@@ -189,6 +191,7 @@ impl NodeHandle {
             MemberRequest::Voters(group) => {
                 respond::<member_request::Voters>(&self.cell_recovery().newest_voters(group))
             }
+            MemberRequest::Sites(group) => respond::<member_request::Sites>(&self.cell_recovery().sites(group).await),
             MemberRequest::GivenUp(group) => {
                 respond::<member_request::GivenUp>(&self.cell_recovery().is_given_up(group))
             }

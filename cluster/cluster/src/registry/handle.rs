@@ -1,6 +1,7 @@
 //! The handle to the registry.
 
 use twin_core::refusal::Refusal;
+use twin_storage::FORMAT_VERSION;
 
 use crate::node::NodeHandle;
 
@@ -21,5 +22,16 @@ impl RegistryHandle {
     /// least N.
     pub fn version(&self) -> Result<u32, Refusal> {
         self.node.registry.node_table().version()
+    }
+
+    /// Whether the cluster has this release's version.
+    pub fn has_newest_version(&self) -> Result<bool, Refusal> {
+        Ok(self.version()? >= FORMAT_VERSION)
+    }
+
+    /// Whether the node with this name last announced an earlier release.
+    pub fn runs_earlier_release(&self, name: &str) -> Result<bool, Refusal> {
+        let nodes = self.node.registry.node_table().nodes()?;
+        Ok(nodes.iter().any(|(_, node)| node.name == name && node.state_format < FORMAT_VERSION))
     }
 }

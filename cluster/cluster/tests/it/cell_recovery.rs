@@ -17,6 +17,7 @@ use twin_cluster_harness::world::{document, twin};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
+use twin_core::loss::{Consent, LossKind};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -59,9 +60,9 @@ async fn berlin(nodes: &[CellHandle], voters: usize) -> Vec<CellHandle> {
 
 /// Requests the recovery of the cell `berlin` from the node `from`, retrying until the result is success or an error
 /// other than `Refused`.
-async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError> {
-    led(first, async |leads| match leads.registry().recover_cell("berlin", from).await {
-        Err(CellChangeError::Refused(refusal)) => Err(refusal),
+async fn recover(first: &[CellHandle], from: &str, consent: Consent) -> Result<(), CellChangeError> {
+    led(first, async |leads| match leads.registry().recover_cell("berlin", from, consent).await {
+        Err(CellChangeError::Refused(refusal)) if !matches!(refusal, Refusal::Rule(_)) => Err(refusal),
         answer => Ok(answer.map(drop)),
     })
     .await
@@ -103,7 +104,7 @@ async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
     });
     written.unwrap();
     let count = |family| families.iter().filter(|of| **of == family).count();
-    assert_eq!((count(Family::Home), count(Family::Site), count(Family::Cell)), (4, 3, 1));
+    assert_eq!((count(Family::Home), count(Family::Site), count(Family::Cell)), (4, 4, 1));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
@@ -135,16 +136,18 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     led(&first, async |leads| leads.feature::<Changes>().start(&tomorrow, planned.clone(), "t").await.map_err(refusal))
         .await;
     // A CPU-starved node may not respond in time, in which case its replica is not found.
-    let refused = recover(&first, "n3").await;
+    let refused = recover(&first, "n3", Consent::default()).await;
     assert_matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_)));
 
-    // While partitioned, n1 misses four changes: an update, a new twin, the deletion of a twin whose id another site
-    // then reuses, and a site's move into the cell.
+    // While partitioned, n1 misses five changes: an update, a new twin, a new site, the deletion of a twin whose id
+    // another site then reuses, and a site's move into the cell.
     has(&old[0], "label", 1).await;
     wires.cut(nodes[0].socket, PartitionKind::BothWays);
     let (ahead, present) = (&old[1..], &first[1..]);
     put(ahead, |_| true, ("label", &site), 2).await;
     put(ahead, |_| true, ("late", &site), 1).await;
+    let missed = SiteId::new("missed").unwrap();
+    make_site(ahead, &missed).await;
     let version = async |cells: &[CellHandle], id| document(ask(cells, id, || TwinCommand::Read).await).desired_version;
     let (of_label, of_late) = (version(ahead, "label").await, version(ahead, "late").await);
     let deleted = ask(ahead, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
@@ -166,12 +169,14 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     let first = handles(&nodes);
     first[1].registry().hold_moves(None);
 
-    let refused = recover(&first, "n3").await;
+    let refused = recover(&first, "n3", Consent::default()).await;
     assert_matches!(refused, Err(CellChangeError::NoCopy(_)));
+    let refused = recover(&first, "n1", Consent::default()).await.unwrap_err().to_string();
+    assert!(refused.contains("lacks 1 of the cell's sites") && refused.contains(": missed."), "{refused}");
     let (begun, is_old) = (Instant::now(), || first[0].registry().cell_named("berlin").unwrap() == Some(number));
     // Retry until n1 responds in time. If a successful response is lost, the retry is refused, so also stop once the
     // cell's group has been replaced.
-    while let Err(refusal) = recover(&first, "n1").await
+    while let Err(refusal) = recover(&first, "n1", Consent::default().with(LossKind::Devices)).await
         && is_old()
     {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");
@@ -186,6 +191,9 @@ async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again
     assert!(document(make(&new, "late", &site).await).desired_version > of_late);
     assert_eq!(make(&new, "passes", &site).await, Err(Refusal::OtherSite { site: default }));
     assert!(led(&new, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
+    for (site, is_emptied) in [(&missed, true), (&site, false)] {
+        assert_eq!(led(&new, async |leads| leads.sites().site(site).await).await.is_emptied, is_emptied);
+    }
     assert_eq!(value(ask(&new, "moved", || TwinCommand::Read).await), Some(Value::from(7)));
     until("the move is over", || first.iter().all(|node| node.registry().placement().unwrap().is_some())).await;
     drop((first, new));

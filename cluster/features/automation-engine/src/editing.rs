@@ -5,7 +5,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Item, ItemContent, SinkTarget, StoredDefinition};
+use twin_automation::{
+    DefinitionKind, DefinitionSet, Definitions, Environment as _, Item, ItemContent, SinkTarget, StoredDefinition,
+};
 use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
 use twin_consensus::WriteGuard;
@@ -22,7 +24,7 @@ use twin_storage::families::RowType;
 
 use crate::feature::{Automation, Request, Response, request};
 use crate::keys::{self, FAMILY};
-use crate::limits::CELL_TIMEOUT;
+use crate::limits::{CELL_TIMEOUT, RETRY_PAUSE};
 use crate::sink_target::take_target;
 
 /// Where an edit of a definition goes.
@@ -30,18 +32,39 @@ use crate::sink_target::take_target;
 pub enum Destination<'a> {
     /// Only into a draft copy of the definitions.
     Draft(&'a mut DefinitionSet),
-    /// Into the registry, if the definition meets the precondition. A definition's etag is its revision.
-    Registry(Precondition),
+    /// Into the registry.
+    Registry(EditTerms),
 }
 
-fn check_precondition(precondition: &Precondition, stored: Option<&StoredDefinition>) -> Result<(), Refusal> {
-    let message = match (precondition, stored) {
-        (Precondition::None, _) | (Precondition::Absent, None) | (Precondition::Exists, Some(_)) => return Ok(()),
-        (Precondition::AnyOf(etags), Some(stored)) if etags.contains(&stored.revision.to_string()) => return Ok(()),
-        (_, Some(stored)) => format!("{} {} exists, at revision {}", stored.kind, stored.name, stored.revision),
-        (_, None) => "the definition does not exist".to_owned(),
-    };
-    Err(Refusal::PreconditionFailed { message })
+/// The conditions and circumstances of an edit of a definition.
+#[derive(Clone, Debug, Default)]
+pub struct EditTerms {
+    /// The condition that the stored definition must meet. A definition's etag is its revision.
+    pub precondition: Precondition,
+    /// The revision of all definitions at which the edit was checked for losses. At any other, it is refused as busy.
+    pub checked_at: Option<u64>,
+    /// Whether the caller accepts a loss of coverage.
+    pub discards_coverage: bool,
+    /// The name of the configuration folder that makes the edit.
+    pub folder: Option<String>,
+}
+
+impl EditTerms {
+    /// Checks the terms against the current definitions.
+    pub fn check(&self, set: &DefinitionSet, kind: DefinitionKind, name: &DefinitionName) -> Result<(), Refusal> {
+        if self.checked_at.is_some_and(|revision| revision != set.revision.max(1)) {
+            let what = "the definitions were edited while this edit was being checked".to_owned();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
+        }
+
+        let message = match (&self.precondition, set.get(kind, name)) {
+            (Precondition::None, _) | (Precondition::Absent, None) | (Precondition::Exists, Some(_)) => return Ok(()),
+            (Precondition::AnyOf(etags), Some(stored)) if etags.contains(&stored.revision.to_string()) => return Ok(()),
+            (_, Some(stored)) => format!("{kind} {name} exists, at revision {}", stored.revision),
+            (_, None) => "the definition does not exist".to_owned(),
+        };
+        Err(Refusal::PreconditionFailed { message })
+    }
 }
 
 /// The result of putting a definition.
@@ -103,6 +126,7 @@ impl Automation {
                 new_secret.filter(|secret| old_target.is_none_or(|old| old.secret.as_ref() != Some(secret)));
             set.put(kind, name.clone(), body, target)?;
             let Some(definition) = set.get(kind, name).cloned() else { unreachable!("the definition was just put") };
+            definition.check_new_limits(old.as_ref())?;
             Ok::<_, Refusal>(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
 
@@ -115,15 +139,10 @@ impl Automation {
     }
 
     /// Removes a definition. Returns whether it existed.
-    pub async fn remove(
-        &self,
-        kind: DefinitionKind,
-        name: &DefinitionName,
-        precondition: Precondition,
-    ) -> Result<bool, Refusal> {
+    pub async fn remove(&self, kind: DefinitionKind, name: &DefinitionName, terms: EditTerms) -> Result<bool, Refusal> {
         let remove = |set: &mut DefinitionSet| set.check_removal(kind, name).map(|()| set.remove(kind, name));
         Ok(self.definitions().await?.get(kind, name).is_some()
-            && self.edit_definition((kind, name), Destination::Registry(precondition), None, remove).await?)
+            && self.edit_definition((kind, name), Destination::Registry(terms), None, remove).await?)
     }
 
     /// Resumes a paused sink, and retries its failed deliveries at once. Returns whether the sink exists.
@@ -202,12 +221,25 @@ impl Automation {
         code: Option<&Code>,
         change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        let precondition = match destination {
+        let terms = match destination {
             Destination::Draft(set) => return change(set),
-            Destination::Registry(precondition) => precondition,
+            Destination::Registry(terms) => terms,
         };
+        // An earlier release would drop the folder and the consent when it rewrites the definitions.
+        let is_recorded = self.leader()?.runtime.keeps_marks();
+
         self.edit_with_rows(code, |set, _| {
-            check_precondition(&precondition, set.get(kind, name)).and_then(|()| change(set))
+            terms.check(set, kind, name)?;
+            let before = set.revision;
+            let result = change(set)?;
+
+            if is_recorded && terms.discards_coverage && set.revision != before {
+                set.consent();
+            }
+            if is_recorded && set.set_folder(kind, name, terms.folder) && set.revision == before {
+                set.revision += 1;
+            }
+            Ok(result)
         })
         .await
     }

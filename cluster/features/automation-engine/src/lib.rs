@@ -82,7 +82,7 @@ mod zone;
 pub use alarm_list::{AlarmCursor, AlarmPage, AlarmQuery, ListedAlarm};
 pub use alarm_rows::{AlarmRows, alarm_subject};
 pub use behaviours::{Called, Calls, DryRun, LogLine, PostedMessage, RunnerPool};
-pub use editing::{Destination, PutOutcome};
+pub use editing::{Destination, EditTerms, PutOutcome};
 pub use feature::Automation;
 pub use findings::GatewayFinding;
 pub use keys::{each as each_row, sites_with, twin_of_alarm};

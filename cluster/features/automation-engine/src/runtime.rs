@@ -23,11 +23,14 @@ use twin_core::command::{HookRequestClass, TwinCommand};
 use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
 use twin_core::twin::HookedTurn;
 use twin_core::twin::Twin;
+use twin_core::view::StoredTwin;
 use twin_storage::RowChange;
-use twin_storage::families::RowType;
+use twin_storage::families::{Family, RowType, twin_head};
 
 use crate::batch::{Batch, Ledger, TurnRows};
 use crate::behaviours::Behaviours;
@@ -230,6 +233,22 @@ impl Environment for Runtime {
         Batch::new(self).departures_after(site, twin, at)
     }
 
+    fn keeps_marks(&self) -> bool {
+        self.context.has_newest_version()
+    }
+
+    fn checks_losses(&self) -> bool {
+        !self.settings.skips_loss_checks
+    }
+
+    fn maps_changed_at(&self, gateway: &GatewayId) -> Option<WallTime> {
+        let key = twin_head::key(&gateway.box_twin().ok()?);
+        let desired = self.context.reader.get(Family::TwinDesired, &key).ok()??;
+        let of_box = StoredTwin { desired: Some(&desired), ..StoredTwin::default() };
+        let changed_at = |map| of_box.changed_at(SectionKind::Desired, &Path::from_keys([map])).ok()?;
+        ["modbus", "mqtt", "drivers"].into_iter().filter_map(changed_at).max()
+    }
+
     fn filter_refused(&self) {
         count(&self.settings.counters.filter_refusals, 1);
     }
@@ -294,7 +313,7 @@ impl CellHook for Runtime {
     }
 
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
-        self.definitions().check_filters(before, after)
+        self.definitions().check_previewed_write(before, after)
     }
 
     fn admission(&self, twin: &TwinId, site: &SiteId) -> Option<AdmissionTerms> {

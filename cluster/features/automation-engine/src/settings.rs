@@ -22,6 +22,8 @@ pub struct AutomationSettings {
     /// For simulations: a factor that speeds up backoffs, audits, the heartbeat, and the delays before a lapse's alarm
     /// and before a fallback.
     pub delivery_speedup: Option<u32>,
+    /// For simulations that test the twins' marks alone: no write is refused as a loss. Has no flag.
+    pub skips_loss_checks: bool,
 }
 
 impl AutomationSettings {

@@ -53,6 +53,8 @@ record! {
         pub unheard: Option<String>,
         /// Warnings about binding limits, each with its template.
         pub limit_warnings: BTreeSet<(DefinitionName, String)> = BTreeSet::new(),
+        /// The number of twins that each template's watches cover.
+        pub watched_twins: BTreeMap<DefinitionName, u64> = BTreeMap::new(),
     }
 }
 

@@ -4,18 +4,21 @@
 
 use twin_automation::Note;
 use twin_automation::{
-    AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse, twin_request,
+    Agenda, AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse, twin_request,
 };
 use twin_cluster::feature::response_to;
 use twin_core::grain::TurnHook as _;
+use twin_core::history::MarkedLimit;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::request::TypedRequest;
+use twin_storage::families::{Family, RowType, site_twin};
 
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
 use crate::jobs::Leader;
+use crate::keys::{self, FAMILY, broken};
 use crate::record::{find_recorded, with_notes};
 
 /// The size that admission control charges for each request: the size of a reminder with the largest payload.
@@ -47,6 +50,11 @@ impl Automation {
     /// Lists a twin's reminders.
     pub async fn reminders(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<ReminderView>, Refusal> {
         self.ask_twin(twin, limit, twin_request::Reminders).await
+    }
+
+    /// Lists the binding limits that a twin remembers.
+    pub async fn marked_limits(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<MarkedLimit>, Refusal> {
+        self.ask_twin(twin, limit, twin_request::MarkedLimits).await
     }
 
     /// Lists a twin's desired properties whose values are currently held by rules.
@@ -158,6 +166,27 @@ impl Automation {
         };
         leader.runtime.write(add).await??;
         Ok(Some(with_notes(self.cell.reader(), ListedAlarm { site, twin, alarm })))
+    }
+
+    /// Whether a site of this cell has recorded readings, alarms or notes. Does blocking I/O.
+    pub fn has_record(&self, site: &SiteId) -> Result<bool, Refusal> {
+        let first = |row_type| self.cell.reader().scan(FAMILY, &keys::of_site(row_type, site), None, 1).map_err(broken);
+        if !first(&RowType::SERIES_BLOCK)?.rows.is_empty() || !first(&RowType::RECORD)?.rows.is_empty() {
+            return Ok(true);
+        }
+
+        // A series' current step is not in a block yet.
+        let definitions = self.compiled_definitions()?;
+        let kept = || definitions.block_layouts();
+        let prefix = site_twin::prefix(site);
+        for row in self.cell.reader().rows(Family::SiteTwin, &prefix).take_while(|_| kept().next().is_some()) {
+            let (_, twin) = site_twin::decode(&row.map_err(broken)?.0).map_err(broken)?;
+            let agenda: Option<Agenda> = keys::read(self.cell.reader(), &RowType::AGENDA.twin_key(&twin))?;
+            if agenda.is_some_and(|agenda| kept().any(|(series, _)| agenda.step_of(series).is_some())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn is_active(&self) -> Result<bool, Refusal> {

@@ -12,8 +12,9 @@ use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
-use twin_core::history::Author;
+use twin_core::history::{Author, Writer};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::loss::LossKind;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, site_twin};
@@ -136,6 +137,11 @@ impl Changes {
         waiting: WaitingTwins,
     ) -> Result<(), Refusal> {
         let author = Arc::new(Author { change: Some(id.as_str().into()), ..Tokens(&self.cell).author(&change.by) });
+        let mut writer = Writer::from(author);
+        if change.plan.options.discards_coverage {
+            writer.consent = writer.consent.with(LossKind::Coverage);
+        }
+
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
         let of_plan =
@@ -147,7 +153,7 @@ impl Changes {
             SubmittedMessage {
                 twin: twin.clone(),
                 bytes,
-                command: TwinCommand::FleetStep(Box::new(step)).by(Arc::clone(&author)),
+                command: TwinCommand::FleetStep(Box::new(step)).by(writer.clone()),
                 reply: ReplyHandle::shared(Arc::clone(&sender), index),
             }
         });

@@ -66,7 +66,8 @@ impl AuditedSite {
 impl CellAudit {
     fn add(&mut self, auditor: &Auditor, twin: &Evidence<'_>) {
         let mut pairs = twin.pairs();
-        let AuditStatus { has_devices, idle_rules, idle_policies, limit_warnings, .. } = &mut self.status;
+        let AuditStatus { has_devices, idle_rules, idle_policies, limit_warnings, watched_twins, .. } =
+            &mut self.status;
         *has_devices = *has_devices || !pairs.is_empty() || !twin.id.is_of_box_in(&twin.site.id);
         for pair in &pairs {
             if pair.is_of_rule() {
@@ -74,6 +75,10 @@ impl CellAudit {
             }
             let warnings = pair.limit.iter().flat_map(|limit| &limit.warnings);
             limit_warnings.extend(warnings.map(|warning| (pair.name.clone(), warning.clone())));
+        }
+        let watched = pairs.iter().filter(|pair| pair.limit.as_ref().is_some_and(|limit| limit.is_watched));
+        for template in watched.map(|pair| &pair.name).collect::<BTreeSet<_>>() {
+            *watched_twins.entry(template.clone()).or_default() += 1;
         }
         auditor.reach.retain_idle(idle_policies, twin.fields());
         let Some(site) = self.sites.get_mut(&twin.site.id) else { return };

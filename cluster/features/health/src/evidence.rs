@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use twin_automation::{
     Agenda, Audience, AuditClock, CoverageFacts, CoveragePair, Definitions, DeviceLink, Lapse, LapseCause,
-    OFFLINE_ALARM, SENSOR_ALARM, TwinFields, coverage,
+    OFFLINE_ALARM, SENSOR_ALARM, SiteTime, TwinFields, coverage,
 };
 use twin_automation_engine::{Automation, AutomationSettings, SiteZone, has_agent, outage_alarm_name};
 use twin_cluster::SiteView;
@@ -139,9 +139,11 @@ impl Evidence<'_> {
         coverage(&self.auditor.definitions, &self.id, self.fields(), self)
     }
 
-    /// Returns true if the device has sent a message or has replaced another device.
+    /// Returns true if the device has sent a message, or has taken the place of a device.
     pub(crate) fn shows_installation(&self) -> bool {
-        self.unheard_ms.is_some() || self.fields().replaces().is_some()
+        self.unheard_ms.is_some()
+            || self.fields().is_successor()
+            || self.agenda().is_some_and(|agenda| agenda.is_marked(None))
     }
 
     /// Returns the combined `Stake` of the twin's `pairs` that have a lapse of `cause`, or `None` if they need no
@@ -281,6 +283,10 @@ impl CoverageFacts for Evidence<'_> {
     fn clock(&self) -> Option<AuditClock> {
         let Auditor { cell, speedup, ignores_outages, .. } = self.auditor;
         (!ignores_outages).then(|| AuditClock { now: cell.clock().wall(), speedup: *speedup })
+    }
+
+    fn site_time(&self) -> Option<SiteTime> {
+        self.auditor.cell.feature::<Automation>().site_time(&self.site.id).ok()
     }
 
     fn utc_offset_s(&self) -> Option<i32> {

@@ -54,5 +54,5 @@ pub use facts::OpenAlarms;
 pub use feature::Health;
 pub use lapses::{LapseCount, SiteLapses};
 pub use planned::PlannedTwins;
-pub use preview::{CoverageDraft, CoveragePreview};
+pub use preview::{CoverageDraft, CoveragePreview, PreviewedLoss};
 pub use verdict::{Problem, ProblemKind};

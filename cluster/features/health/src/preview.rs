@@ -8,11 +8,15 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, LimitPair, Rule, SiteLookup, TwinFields};
+use twin_automation::{
+    CoveragePair, DefinitionSet, Definitions, LapseCause, LimitChange, LimitLoss, LimitPair, Rule, SiteLookup,
+    TwinFields, TwinUnder,
+};
 use twin_cluster::feature::{FeatureContext, Placement};
 use twin_cluster::rows::unreadable;
 use twin_cluster::run_blocking;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteProfile;
 use twin_core::value::{Members, Value};
@@ -46,11 +50,19 @@ pub struct CoverageDraft {
 pub struct CoveragePreview {
     /// A line for each effect.
     pub warnings: Vec<String>,
-    /// Whether a value would be left without a working rule of at least its former severity, or without a series. Also
-    /// true if a cell could not be checked.
-    pub is_loss: bool,
-    /// Whether a cell that responded has found a loss of coverage.
-    pub is_known_loss: bool,
+    /// The effects by which a value would lose a limit, a series, or a working rule of at least its former severity.
+    pub losses: Vec<PreviewedLoss>,
+    /// Why some twins could not be checked.
+    pub unchecked: Option<Refusal>,
+}
+
+/// A loss that a draft would cause.
+#[derive(Debug)]
+pub struct PreviewedLoss {
+    /// The rule, if twins would lose a rule.
+    pub rule: Option<DefinitionName>,
+    /// The effect, with its number of twins and an example.
+    pub line: String,
 }
 
 /// The effects of a draft, for one cell or summed over cells.
@@ -112,21 +124,24 @@ impl Health {
         let hold = Placement(&self.cell).hold_sites().await;
         let asked = self.cell.cell_ids()?.into_iter().map(|cell| self.cell.exchange::<Self>(cell, draft.clone()));
 
-        let mut warnings = Vec::new();
+        let mut unchecked = None;
         let mut sum = Effects::default();
         for response in join_all(asked.collect::<Vec<_>>()).await {
             match response {
                 Ok(effects) => sum.merge(effects),
-                Err(refusal) => warnings.push(format!("some twins were not checked for a loss of coverage: {refusal}")),
+                Err(refusal) => unchecked = Some(refusal),
             }
         }
-        if let Err(refusal) = async { hold?.check().await }.await {
-            warnings.push(format!("some twins were not checked for a loss of coverage: {refusal}"));
-        }
+        let unchecked = unchecked.or(async { hold?.check().await }.await.err());
 
-        let is_known_loss = sum.by_kind.keys().any(|kind| kind.is_loss);
-        let is_loss = is_known_loss || !warnings.is_empty();
+        let losses = sum.by_kind.iter().filter(|(kind, _)| kind.is_loss).map(|(kind, affected)| PreviewedLoss {
+            rule: (!kind.is_series && !kind.is_limit).then(|| kind.name.clone()),
+            line: describe(kind, affected),
+        });
+        let losses = losses.collect();
 
+        let failure = unchecked.iter().map(|why| format!("some twins were not checked for a loss of coverage: {why}"));
+        let mut warnings: Vec<_> = failure.collect();
         warnings.extend(sum.by_kind.iter().map(|(kind, affected)| describe(kind, affected)));
         let is_whole = draft.twins.after.is_none() && draft.twins.through.is_none();
         let idle = sum.idle_rules.filter(|_| is_whole).into_iter().flatten();
@@ -134,7 +149,7 @@ impl Health {
             .extend(idle.map(|rule| format!("rule {rule} would judge no twin: check its `where` and its properties")));
         warnings.extend(sum.policies);
 
-        Ok(CoveragePreview { warnings, is_loss, is_known_loss })
+        Ok(CoveragePreview { warnings, losses, unchecked })
     }
 
     pub(crate) async fn own_preview(&self, mut draft: CoverageDraft) -> Result<Effects, Refusal> {
@@ -234,13 +249,27 @@ fn scan_pages(
             idle.retain(|rule| !after.pairs.iter().any(|pair| pair.is_of_rule() && pair.name == *rule));
 
             let mut changes = compare(&before.pairs, &after.pairs, current.needs_routes);
-            let of_limits = compare_limits(&before.pairs, &after.pairs, &changes, current.needs_routes);
+            let of_limits = compare_limits(&before.pairs, &after.pairs, &changes, current.needs_routes, draft);
             changes.extend(of_limits);
+
+            let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: None };
+            let fields =
+                TwinFields::Stored(twin.as_str(), StoredTwin { head: head.as_deref().or(stored.head), ..stored });
+            let has_limit = before.pairs.iter().any(|pair| pair.limit.is_some());
+            if has_limit && changes.iter().all(|(kind, _)| !kind.is_loss) {
+                let before = TwinUnder(&current.definitions, TwinFields::Stored(twin.as_str(), stored));
+                let after = TwinUnder(&draft.definitions, fields);
+                // An edit of definitions also loosens the watch of a device that is not installed yet.
+                let is_marked = |path: &Path| {
+                    head.is_none() || current.agenda(twin).is_some_and(|agenda| agenda.is_marked(Some(path)))
+                };
+                let loss = LimitChange { before, after, names_own_limits: true, is_marked: &is_marked }.loss();
+                changes.extend(loss.map(|LimitLoss { template: name, reason }| {
+                    (EffectKind { is_series: false, name, cause: None, is_loss: true, is_limit: true }, reason)
+                }));
+            }
+
             for (kind, reason) in changes {
-                let fields = TwinFields::Stored(
-                    twin.as_str(),
-                    StoredTwin { head: head.as_deref().or(rows.value(0)), ..StoredTwin::default() },
-                );
                 let keeps = |rule: &Rule| rule.name == kind.name && rule.has_alarm() && rule.selects(fields);
                 let ends_alarm = !kind.is_series
                     && !kind.is_limit
@@ -315,6 +344,7 @@ fn compare_limits(
     after: &[CoveragePair],
     known: &[(EffectKind, String)],
     had_routes: bool,
+    draft: &Auditor,
 ) -> Vec<(EffectKind, String)> {
     let kind = |pair: &CoveragePair, cause, is_loss| EffectKind {
         is_series: false,
@@ -338,8 +368,12 @@ fn compare_limits(
             Some(new) => !new.guards.is_empty(),
             None => !limit.is_watched && after.iter().any(|new| limit.guards.iter().any(|(name, _)| *name == new.name)),
         };
-        let is_told =
-            known.iter().any(|(kind, _)| kind.is_loss && limit.guards.iter().any(|(name, _)| *name == kind.name));
+        // The deletion of a rule names the rule's alarms, but not the limit that it guards.
+        let remains = |name: &DefinitionName| draft.definitions.rules.iter().any(|rule| rule.name == *name);
+        let is_guard = |name: &DefinitionName| limit.guards.iter().any(|(guard, _)| guard == name);
+        let is_told = known
+            .iter()
+            .any(|(kind, _)| kind.is_loss && is_guard(&kind.name) && (limit.is_watched || remains(&kind.name)));
         if !is_kept && !is_told {
             let reason = format!(
                 "no rule would tell a person of a value beyond the {} of {}",

@@ -1,21 +1,26 @@
-//! Raises and clears the system alarms about a site's gateways.
+//! Raises and clears the system alarms about a site's gateways, and about a site that a recovery has emptied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use twin_automation::limits::OFFLINE_ALARM_MS;
-use twin_automation_engine::{Automation, GatewayFinding};
+use twin_automation::{Alarm, AlarmSource, Audience};
+use twin_automation_engine::{AlarmRows, Automation, GatewayFinding};
 use twin_cluster::feature::{Driver, async_trait};
-use twin_cluster::{FIRST_CELL, GatewayView, SiteView};
+use twin_cluster::{FIRST_CELL, GatewayView, SiteChange, SiteView};
+use twin_consensus::refusals::owner_changed;
+use twin_core::alarm::Severity;
 use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY, SiteId};
 use twin_core::refusal::Refusal;
+use twin_core::value::Value;
 
 use crate::feature::Health;
 use crate::limits::{SITES_PAGE, WATCH_INTERVAL, WATCH_PAUSE_TIMES};
 
 pub(crate) const GATEWAY_ALARM: &str = "gateway-offline";
 const BOX_ALARM: &str = "box-fault";
+const EMPTIED_ALARM: &str = "site-emptied";
 const HEARTBEAT_JOB: &str = "heartbeat";
 const AUDIT_JOB: &str = "audit";
 const DIRECT_JOB: &str = "direct devices";
@@ -92,12 +97,34 @@ impl Watch {
                     self.health.prepare_alarms().await;
                 }
                 cell.feature::<Automation>().follow_findings(&site.id, &findings).await?;
+                if site.is_emptied {
+                    self.report_emptied(&site.id).await?;
+                }
             }
             after = page.next;
             if after.is_none() {
                 return Ok(());
             }
         }
+    }
+
+    /// Opens the alarm of a site that a recovery has emptied. Only a person ends it, since no twin is left to show a fault.
+    async fn report_emptied(&self, site: &SiteId) -> Result<(), Refusal> {
+        let cell = &self.health.cell;
+        let automation = cell.feature::<Automation>();
+        automation.activate().await?;
+
+        let fallbacks = automation.definitions_in_use()?.0.policies.iter().map(|policy| policy.number).collect();
+        let reason = "the recovery of the site's cell has lost its twins, gateways and record";
+        let alarm = Alarm {
+            details: Value::Object([("reason".into(), reason.into())].into()),
+            audience: Some(Box::new(Audience { fallbacks, ..Audience::default() })),
+            ..Alarm::new(0, AlarmSource::System, EMPTIED_ALARM.to_owned(), Severity::Critical, cell.clock().wall())
+        };
+        let raise = |rows: &mut AlarmRows<'_, '_>| rows.is_open(site).then(|| rows.raise_lapse(site, alarm, false));
+        automation.write_alarm_rows(raise).await?.ok_or_else(owner_changed)?;
+
+        cell.sites().put_site(site, SiteChange { is_loss_reported: true, ..SiteChange::default() }).await.map(drop)
     }
 
     fn offline_for(&self, site: &SiteView, gateway: &GatewayName) -> Duration {

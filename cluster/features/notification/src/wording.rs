@@ -133,7 +133,7 @@ impl Wording {
         let language = self.style.language;
         match &alarm.details {
             Value::Null => Vec::new(),
-            Value::Object(members) if alarm.audience.is_some() => {
+            Value::Object(members) if alarm.audience.is_some() && members.contains_key("unwatched") => {
                 let shown = |name: &str| members.get(name).map_or_default(plain);
                 let [count, rules, reason] = ["unwatched", "rules", "reason"].map(shown);
                 let devices = if self.unwatched.is_empty() { shown("devices") } else { self.unwatched.join(", ") };
@@ -159,13 +159,13 @@ impl Wording {
                 let values = members
                     .iter()
                     .filter(|(name, _)| self.properties.contains_key(*name) || !limits.contains(&&***name));
-                values.map(|(name, value)| self.detail(name, value, members)).collect()
+                values.map(|(name, value)| self.detail(name, value, alarm.limits.get(name))).collect()
             }
             other => vec![plain(other)],
         }
     }
 
-    fn detail(&self, name: &str, value: &Value, details: &Members) -> String {
+    fn detail(&self, name: &str, value: &Value, limit: Option<&Value>) -> String {
         let language = self.style.language;
         let Some(description) = self.properties.get(name).and_then(Value::as_object) else {
             let value = if value.as_f64().is_some() {
@@ -180,15 +180,9 @@ impl Wording {
             };
         };
 
-        let text = |member| description.get(member).and_then(Value::as_str);
-        // The alarm's details record a device-specific limit as it was when the alarm opened.
-        let limit = |side, tag| text(tag).and_then(|tag| details.get(tag)).or(description.get(side));
-        let exceeded = limit("max", "maxTag").filter(|max| value.as_f64() > max.as_f64());
-        let exceeded = exceeded.or(limit("min", "minTag").filter(|min| value.as_f64() < min.as_f64()));
-
-        let title = text("title").unwrap_or(name);
+        let title = description.get("title").and_then(Value::as_str).unwrap_or(name);
         let shown = self.value(name, value, description);
-        match exceeded.filter(|_| value.as_f64().is_some()).map(|limit| self.value(name, limit, description)) {
+        match limit.map(|limit| self.value(name, limit, description)) {
             Some(limit) => language.say(
                 "{name} was {value}; the limit is {limit}",
                 &[("name", title), ("value", &shown), ("limit", &limit)],

@@ -142,7 +142,10 @@ impl People {
         }
 
         let _putting = self.state.putting_settings.lock().await;
-        if matches!(destination, Destination::Registry(_)) {
+        if let Destination::Registry(terms) = &destination {
+            // Check the terms first, so that a refused edit ends no session.
+            let stored = self.cell.feature::<Automation>().definitions().await?;
+            terms.check(&stored, DefinitionKind::SignIn, &SignIn::definition_name())?;
             self.drop_refused_sessions(provider.as_ref().is_some_and(|provider| provider.trusts_addresses)).await?;
         }
 

@@ -99,6 +99,7 @@ impl Node {
         let automation = AutomationSettings {
             sink_hosts: options.sink_hosts.clone(),
             delivery_speedup: options.delivery_speedup,
+            skips_loss_checks: options.skips_loss_checks,
             runners: RunnerPool::new(&options.runner),
             ..AutomationSettings::default()
         };

@@ -153,7 +153,7 @@ async fn only_routes_that_other_programs_call_ignore_unknown_query_parameters() 
     let world = TempNode::start().await;
     let client = world.client();
     let refusal = client.send("DELETE", "templates/x?zzz=1", &[], None).json();
-    assert_eq!(listed(&refusal, "allowed parameters: "), ["discard"].into());
+    assert_eq!(listed(&refusal, "allowed parameters: "), ["checked", "discard"].into());
     for path in ["rules?discard=coverage", "/healthz?zzz=1", "/sign-in/start?zzz=1"] {
         assert_eq!(client.get(path).problem(400), "unknown-parameter", "{path}");
     }

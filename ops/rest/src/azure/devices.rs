@@ -22,7 +22,7 @@ use super::policy::AzureAccessPolicy;
 use crate::RestState;
 use crate::audit::{Kind, Record};
 use crate::handlers::twins::documents::document_of;
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::conditional::precondition;
@@ -191,7 +191,7 @@ pub(super) async fn deregister(
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
         match rest
             .cluster
-            .call(device, TwinCommand::Deregister { precondition }.by(author(request)), REQUEST_BYTES)
+            .call(device, TwinCommand::Deregister { precondition }.by(writer(request)), REQUEST_BYTES)
             .await
         {
             // The twin changed after it was read. A twin update does not change the device's etag, so retry.

@@ -25,3 +25,4 @@ mod twins;
 
 pub(crate) use device_jobs::ask_device_jobs;
 pub(crate) use dispatch::{AzureRouter, AzureRouterFactory};
+pub(crate) use routes::routes;

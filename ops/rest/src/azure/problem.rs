@@ -52,7 +52,7 @@ fn answer(problem: &HttpProblem) -> HttpResponse {
     headers.remove(WWW_AUTHENTICATE);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(ERROR_CODE, HeaderValue::from_static(name));
-    let detail = problem.detail();
+    let detail = problem.detail().replace("add the parameter discard=", "use Twinmesh's own API with discard=");
     // Azure IoT Hub has two message formats. Its SDKs expect the error number for `DeviceNotOnline` and
     // `GatewayTimeout`, which method calls fail with, and the error name for all other errors.
     let message = if matches!(number, 404_103 | 504_101) {

@@ -13,11 +13,13 @@ routes! {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
         parameters: ["wait", "timeout", "again"],
         traits: [Conditional],
+        loses: [Coverage],
     }
     PUT "/twins/{id}" => twins::put {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
         parameters: ["wait", "timeout", "again"],
         traits: [Conditional],
+        loses: [Coverage],
     }
     POST "/twins/{id}/methods" => methods::call {
         scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
@@ -38,6 +40,7 @@ routes! {
     }
     PUT "/jobs/v2/{id}" => jobs::put {
         scope: Steer, cell: First, site_tokens: Refused, idempotency: Ignored,
+        loses: [Coverage],
     }
     POST "/jobs/v2/{id}/cancel" => jobs::cancel {
         scope: Steer, cell: First, site_tokens: Refused, idempotency: Ignored,
@@ -61,6 +64,7 @@ routes! {
     }
     POST "/devices" => bulk::post {
         scope: Operate, cell: List, site_tokens: Refused, idempotency: Refused("a bulk operation on the registry"),
+        loses: [Coverage],
         variants: with_trailing_slash,
     }
 }

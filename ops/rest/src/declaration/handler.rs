@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use super::{Idempotency, Route, RouteTrait};
 use crate::RestState;
 use crate::request::conditional::refuse_conditions;
+use crate::request::consent::read_consent;
 use crate::request::idempotency::refuse_key;
 use crate::request::problem::HttpProblem;
 use crate::request::query::check_names;
@@ -67,6 +68,7 @@ impl Route {
             }
             if !request.query_string().is_empty() && !self.has(RouteTrait::IgnoresQuery) {
                 check_names(request.query_string(), self.query_parameters())?;
+                self.takes_consent().then(|| read_consent(&request)).transpose()?;
             }
             let rest = request.app_data::<Data<RestState>>().cloned();
             let rest = rest.ok_or_else(|| HttpProblem::internal("the REST server has no state"))?;

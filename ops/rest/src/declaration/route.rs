@@ -3,12 +3,14 @@
 use std::sync::OnceLock;
 
 use actix_web::http::Method;
+use twin_core::loss::LossKind;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa::openapi::schema::Schema;
 
 use super::handler::ErasedHandler;
 use super::{CellOf, Idempotency, RouteTrait, Scope, SiteTokens};
+use crate::request::consent::CONSENT_PARAMETERS;
 
 /// The path prefix of the routes that need a token.
 pub(crate) const API: &str = "/api/v1";
@@ -38,6 +40,8 @@ pub(crate) struct Route {
     /// The result of [`Self::query_parameters`].
     pub(crate) known_parameters: OnceLock<Vec<String>>,
     pub(crate) traits: &'static [RouteTrait],
+    /// What a request may lose without naming it. The handler refuses that, unless the caller consents.
+    pub(crate) loses: &'static [LossKind],
     /// Builds the route's OpenAPI operation; `None` if the route is not in the OpenAPI description.
     pub(crate) describe: Option<Describe>,
     /// Additions to the OpenAPI operation that several routes share.
@@ -88,8 +92,15 @@ impl Route {
                 RefOr::T(parameter) if parameter.parameter_in == ParameterIn::Query => Some(parameter.name),
                 _ => None,
             });
-            described.chain(self.parameters.iter().map(ToString::to_string)).collect()
+            let of_consent = if self.takes_consent() { &CONSENT_PARAMETERS[..] } else { &[] };
+            described.chain(self.parameters.iter().chain(of_consent).map(ToString::to_string)).collect()
         })
+    }
+
+    /// Whether the route is a write of Twinmesh's own API. Each accepts consent, so a client need not know what can be
+    /// lost where.
+    pub(crate) fn takes_consent(&self) -> bool {
+        !self.method.is_safe() && self.scope != Scope::Public && self.describe.is_some()
     }
 
     /// Whether the route is a write that cannot honour conditional headers.
@@ -108,7 +119,7 @@ impl Route {
 /// | field | value |
 /// |---|---|
 /// | `scope`, `cell`, `site_tokens`, `idempotency` | a [`Scope`], [`CellOf`], [`SiteTokens`] and [`Idempotency`] |
-/// | `local_with`, `parameters`, `traits` | see [`Route`] |
+/// | `local_with`, `parameters`, `traits`, `loses` | see [`Route`] |
 /// | `extend` | one of [`Route::extensions`] |
 /// | `variants` | a function that turns a template into its routes, with [`Route::variant`] |
 /// | `openapi(…)` | the arguments of `utoipa::path`, without method and path |
@@ -122,6 +133,7 @@ macro_rules! routes {
             $(local_with: $parameter:expr,)?
             $(parameters: [$($name:expr),+],)?
             $(traits: [$($route_trait:ident),+],)?
+            $(loses: [$($loss:ident),+],)?
             $(extend: $extend:path,)?
             $(variants: $variants:path,)?
             $(openapi($($operation:tt)+))?
@@ -143,6 +155,7 @@ macro_rules! routes {
                     parameters: &[$($($name),+)?],
                     known_parameters: std::sync::OnceLock::new(),
                     traits: &[$($($crate::declaration::RouteTrait::$route_trait),+)?],
+                    loses: &[$($(twin_core::loss::LossKind::$loss),+)?],
                     describe: $crate::declaration::routes!(@describe $($($operation)+)?),
                     extensions: vec![$($extend)?],
                     words: Vec::new(),

@@ -15,7 +15,9 @@ pub(crate) mod twins;
 
 use std::sync::LazyLock;
 
-use crate::declaration::Route;
+use twin_core::loss::LossKind;
+
+use crate::declaration::{Route, RouteTrait, Scope};
 use crate::openapi;
 
 /// All routes.
@@ -37,3 +39,13 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     ]
     .concat()
 });
+
+/// Each writing route that needs a token, such as `PUT /twins/{id}`, with the losses that it declares. The routes for
+/// Azure's SDKs begin with `azure`. Tests build their table of losses from this list.
+pub fn writing_routes() -> Vec<(String, &'static [LossKind])> {
+    let azure = crate::azure::routes();
+    let all = ROUTES.iter().map(|route| ("", route)).chain(azure.iter().map(|route| ("azure ", route)));
+    all.filter(|(_, route)| !route.method.is_safe() && route.scope != Scope::Public && !route.has(RouteTrait::Query))
+        .map(|(api, route)| (format!("{api}{} {}", route.method, route.template("")), route.loses))
+        .collect()
+}

@@ -3,6 +3,7 @@
 use actix_web::http::Method;
 use serde_json::{Map, Value};
 use twin_api::{SectionInput, ValueInput};
+use twin_core::loss::LossKind;
 use utoipa::__dev::{SchemaReferences, Tags};
 use utoipa::OpenApi;
 use utoipa::openapi::content::ContentBuilder;
@@ -90,10 +91,25 @@ fn complete(operation: &mut Operation, route: &Route, path: &str) {
     if let Idempotency::Keyed(effect) = route.idempotency {
         describe_key(operation, effect);
     }
+    if !route.loses.is_empty() {
+        describe_losses(operation, route.loses);
+    }
     add_problems(operation, path, route);
     if let Some(scope) = route.scope.of_token() {
         operation.security = Some(vec![SecurityRequirement::new("token", [scope.as_str()])]);
     }
+}
+
+fn describe_losses(operation: &mut Operation, kinds: &[LossKind]) {
+    let names = kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join("|");
+    let what =
+        "The losses to accept, separated by commas. Without consent, a write that loses something changes nothing";
+    let discard = text_parameter("discard", ParameterIn::Query, what, (0, 64, &format!("^(({names})(,({names}))*)?$")));
+    operation.parameters.get_or_insert_default().push(RefOr::T(discard));
+
+    let conflict =
+        || RefOr::T(ResponseBuilder::new().description("The write would lose something (`loses-KIND`)").build());
+    operation.responses.responses.entry("409".to_owned()).or_insert_with(conflict);
 }
 
 fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parameter> {

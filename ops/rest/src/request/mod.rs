@@ -5,6 +5,7 @@ pub(crate) mod availability;
 pub(crate) mod body;
 pub(crate) mod call_body;
 pub(crate) mod conditional;
+pub(crate) mod consent;
 pub(crate) mod departure;
 pub(crate) mod document;
 pub(crate) mod idempotency;

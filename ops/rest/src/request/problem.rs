@@ -9,6 +9,7 @@ use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
 use twin_automation::{FILTER_CODE_PREFIX, STILL_OUTSIDE_CODE};
 use twin_cluster::tokens::TokenScope;
+use twin_core::loss::LossKind;
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
 
@@ -214,6 +215,11 @@ impl HttpProblem {
         problem
     }
 
+    /// The 409 for a request that must wait for the end of an upgrade.
+    pub(crate) fn nodes_too_old(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "nodes-too-old", detail)
+    }
+
     /// The 500 for an internal error, which is never caused by input.
     pub(crate) fn internal(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
@@ -342,6 +348,9 @@ impl From<Refusal> for HttpProblem {
         match refusal {
             Refusal::Rule(violation) if violation.code == STILL_OUTSIDE_CODE => {
                 Self::new(StatusCode::CONFLICT, STILL_OUTSIDE_CODE, violation.message)
+            }
+            Refusal::Rule(violation) if let Some(loss) = LossKind::of_code(&violation.code) => {
+                Self::new(StatusCode::CONFLICT, loss.code(), violation.message)
             }
             Refusal::Rule(violation) => {
                 match violation.code.strip_prefix(FILTER_CODE_PREFIX) {

@@ -19,7 +19,7 @@ use super::auth::{admit, take_basic_password};
 use super::console_session;
 use super::forward::{ActiveNode, forward, forward_to_named};
 use super::guard::guard;
-use super::of_cell::{names_cell, of_cell};
+use super::of_cell::{check_leaders_release, names_cell, of_cell};
 use super::request_log::observe;
 use super::site_tokens::confine;
 use super::table::{RouteTable, RoutedPath};
@@ -144,6 +144,12 @@ async fn answer(
         && let Ok(name) = rest.cluster.name_of_cell(leads.cell.unwrap_or(FIRST_CELL))
     {
         span.set(CELL, name);
+    }
+
+    if let Some(route) = route.filter(|route| route.scope == Scope::Operate && !route.loses.is_empty())
+        && let Err(problem) = Box::pin(check_leaders_release(leads, route, &mut request)).await
+    {
+        return request.into_response(problem.response());
     }
 
     // Forwarding precedes authentication, because the active node checks the token.

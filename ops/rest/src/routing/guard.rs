@@ -22,6 +22,7 @@ use crate::all_cells::continues_backup;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::declaration::{Route, RouteTrait, SiteTokens};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
+use crate::request::consent::consent;
 use crate::request::problem::HttpProblem;
 
 /// A handler's description of a change for the audit log, used when the path alone does not describe the change.
@@ -151,6 +152,9 @@ async fn recorded(
     record.code =
         response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
     record.detail = response.request().extensions().get::<AuditDetail>().map(|detail| detail.0.clone());
+    if let Some(kinds) = consent(response.request()).discard() {
+        record.detail = Some(record.detail.map_or_default(|detail| detail + "; ") + "discards " + &kinds);
+    }
     record.former = response.request().extensions_mut().remove::<AuditFormer>().map(|former| {
         // Omit the previous state if the node's state is encrypted: the audit log is not encrypted, and a template may
         // hold a password.
@@ -180,7 +184,8 @@ async fn write_at_end(rest: &Data<RestState>, mut record: Record, ended: oneshot
     record.begun = rest.audit.write(begun).await.ok();
     let audit = rest.audit.clone();
     rest.runtime.spawn(async move {
-        record.detail = ended.await.ok();
+        let details: Vec<_> = ended.await.ok().into_iter().chain(record.detail).collect();
+        record.detail = (!details.is_empty()).then(|| details.join("; "));
         let _counted = audit.write(record).await;
     });
 }

@@ -21,7 +21,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 
 use super::auth::admit;
-use super::forward::{CELL_HEADER, ClusterRouting, RoutedCell};
+use super::forward::{ActiveNode, CELL_HEADER, ClusterRouting, RoutedCell};
 use super::site_tokens::cell_of_token;
 use crate::ClusterAccess;
 use crate::RestState;
@@ -39,6 +39,7 @@ pub(crate) const CELL: &str = "cell";
 struct RoutingFields {
     site: Option<String>,
     place: Option<PlacementFields>,
+    tags: Option<IgnoredAny>,
     #[expect(clippy::zero_sized_map_values, reason = "reads the keys of a JSON object")]
     twins: Option<BTreeMap<String, IgnoredAny>>,
 }
@@ -162,6 +163,32 @@ async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceReques
         CellOf::SiteInBody => of_site(site_named(body(request).await?.site))?,
     };
     Ok(cell.unwrap_or(FIRST_CELL))
+}
+
+/// Refuses to forward an operator's write that may lose something to a leader of an earlier release, which would not check
+/// it.
+pub(crate) async fn check_leaders_release(
+    rest: &Data<RestState>,
+    route: &Route,
+    request: &mut ServiceRequest,
+) -> Result<(), HttpProblem> {
+    let registry = rest.cluster.cell.registry();
+    let ActiveNode::There(leader) = rest.nodes.active() else { return Ok(()) };
+    if request.method() != route.method
+        || registry.has_newest_version()?
+        || !registry.runs_earlier_release(&leader.name)?
+    {
+        return Ok(());
+    }
+
+    admit(rest, request).await?;
+    if route.cell == CellOf::NewSite && body(request).await?.tags.is_none() {
+        return Ok(());
+    }
+    Err(HttpProblem::nodes_too_old(format!(
+        "node {} runs an earlier release, which would not check this write for losses; finish the upgrade first",
+        leader.name
+    )))
 }
 
 /// Looks up a cell by its name.

@@ -28,16 +28,6 @@ pub(crate) enum DefinitionCommand {
     },
 }
 
-/// `twinctl template ...`
-#[derive(Debug, Args)]
-pub(crate) struct TemplateArgs {
-    #[command(subcommand)]
-    pub(crate) command: DefinitionCommand,
-    /// Allow editing or deleting a template that has a watch, even if this leaves twins unwatched.
-    #[arg(long, global = true, value_name = "WHAT", value_parser = ["coverage"])]
-    pub(crate) discard: Option<String>,
-}
-
 /// `twinctl rule ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum RuleCommand {

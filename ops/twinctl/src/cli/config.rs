@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use twin_core::loss::LossKind;
 
 /// `twinctl config ...`
 #[derive(Debug, Subcommand)]
@@ -26,8 +27,8 @@ pub(crate) struct ConfigApplyArgs {
     /// deleted.
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Allow the changes that would discard this kind of data; without this option they are refused. Repeatable.
-    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    /// A copy of the global `--discard`.
+    #[arg(skip)]
     pub(crate) discard: Vec<Discard>,
     /// Overwrite this twin's manually set values with the folder's values. The id may contain one *, which matches any
     /// text. Repeatable.
@@ -35,7 +36,7 @@ pub(crate) struct ConfigApplyArgs {
     pub(crate) overwrite: Vec<String>,
 }
 
-/// A kind of data that `config apply` may discard.
+/// A kind of data that a command may discard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Discard {
     /// The points of a series.
@@ -53,6 +54,11 @@ pub(crate) enum Discard {
 }
 
 impl Discard {
+    /// The kind as the node knows it. Only `config apply` checks the others.
+    pub(crate) fn loss(self) -> Option<LossKind> {
+        LossKind::ALL.into_iter().find(|kind| kind.name() == self.word())
+    }
+
     /// The variant's name as a value of `--discard`.
     pub(crate) const fn word(self) -> &'static str {
         match self {

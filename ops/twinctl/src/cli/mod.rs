@@ -25,7 +25,6 @@ mod verbs;
 pub(crate) use audit::{AuditArgs, AuditKind};
 pub(crate) use automation::{
     AlarmArgs, AlarmCommand, DefinitionCommand, PointsArgs, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand,
-    TemplateArgs,
 };
 pub(crate) use aws::AwsCommand;
 pub(crate) use azure::{AzureCommand, GroupCommand};

@@ -5,16 +5,14 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::audit::AuditArgs;
-use super::automation::{
-    AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand, TemplateArgs,
-};
+use super::automation::{AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand};
 use super::aws::AwsCommand;
 use super::azure::AzureCommand;
 use super::backup::{BackupArgs, BackupFetchArgs};
 use super::behaviour::BehaviourCommand;
 use super::bulk::BulkCommand;
 use super::change::ChangeCommand;
-use super::config::ConfigCommand;
+use super::config::{ConfigCommand, Discard};
 use super::content::ContentCommand;
 use super::device::DeviceCommand;
 use super::gateway::GatewayCommand;
@@ -60,9 +58,13 @@ pub(crate) struct ConnectionArgs {
     /// Print raw JSON, one document or item per line.
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Answer yes to every confirmation prompt.
+    /// Answer yes to confirmation prompts. This accepts no loss; see --discard.
     #[arg(long, global = true)]
     pub(crate) yes: bool,
+    /// Accept a loss of coverage, readings, queues, devices, state or keys. Without it, a command that would lose
+    /// something is refused, or asks on a terminal. Repeatable.
+    #[arg(long, global = true, value_name = "WHAT", value_delimiter = ',', hide_possible_values = true)]
+    pub(crate) discard: Vec<Discard>,
 }
 
 /// The top-level commands.
@@ -81,7 +83,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Manage templates, which initialise new twins, describe their properties, and admit devices.
-    Template(TemplateArgs),
+    #[command(subcommand)]
+    Template(DefinitionCommand),
     /// Manage rules, which set desired properties and open alarms while a condition holds.
     #[command(subcommand)]
     Rule(RuleCommand),

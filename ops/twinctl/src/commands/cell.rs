@@ -38,6 +38,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
 
 /// Starts the recovery of a cell, and waits until it finishes.
 fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Result<(), CommandError> {
+    super::config::require_checks(client)?;
     let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
     client.ask(Request::new(Method::POST, path).json_of(&CellRecovery { from: from.to_owned() }))?;
     eprintln!("cell {name} is being recovered from {from}; recovery continues if you interrupt this command");

@@ -9,7 +9,7 @@ use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
 use super::site::gateway_table;
-use super::{certificate_file, enrolment, list_item, preview, raw_items, remote, removal, site_list};
+use super::{certificate_file, enrolment, list_item, raw_items, remote, removal, site_list};
 use crate::cli::{GatewayCertificate, GatewayCommand};
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -68,18 +68,6 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         GatewayCommand::Delete { site, name, cascade } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let what = format!("gateway {}/{}", printable(&site), printable(&name));
-
-            // Run the coverage audit only in an interactive session, so that it does not delay a script that revokes a
-            // stolen box.
-            if preview::is_attended() {
-                preview::check(
-                    client,
-                    output,
-                    json!({"effects": {"removedGateways": [format!("{site}/{name}")]}}),
-                    Vec::new(),
-                )?;
-            }
-
             removal::remove(client, path, cascade, &what)?;
             let done = if cascade { "revoked, and its twins deleted" } else { "revoked" };
             if output.json { Ok(()) } else { output::line(&format!("{what}: {done}")) }

@@ -28,12 +28,10 @@ mod gateway;
 mod group_credentials;
 mod history;
 mod id_list;
-mod limit_ranges;
 mod list_item;
 mod node;
 mod node_removal;
 mod partial;
-mod preview;
 mod query;
 mod raw_items;
 mod readings;
@@ -58,8 +56,8 @@ mod watch;
 pub(crate) use bulk::ApplyRunId;
 
 use crate::cli::{
-    self, AlarmCommand, AzureCommand, BehaviourCommand, BehaviourTestArgs, BulkCommand, Cli, Command, ConfigCommand,
-    DeviceCommand, SiteCommand, TwinCommand,
+    self, AlarmCommand, AzureCommand, BehaviourCommand, BehaviourTestArgs, BulkCommand, Cli, Command, ConfigApplyArgs,
+    ConfigCommand, DeviceCommand, SiteCommand, TwinCommand,
 };
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -107,7 +105,9 @@ fn dispatch(client: Client, output: ResultPrinter, cli: Cli) -> Result<(), Comma
         }
         Command::Twin(command) => twin::run(&client, output, command),
         Command::Site(command) => site::run(&client, output, command),
-        Command::Config(ConfigCommand::Apply(arguments)) => config::apply(&client, output, &arguments),
+        Command::Config(ConfigCommand::Apply(arguments)) => {
+            config::apply(&client, output, &ConfigApplyArgs { discard: cli.connection.discard, ..arguments })
+        }
         Command::Template(command) => automation::template(&client, output, command),
         Command::Rule(command) => automation::rule(&client, output, command),
         Command::Behaviour(command) => automation::behaviour(&client, output, command),

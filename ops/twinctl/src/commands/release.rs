@@ -20,7 +20,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, ids: Vec<String>, all:
         let warning = format!(
             "on {devices}, each value that was not written since the restore returns to the backup's, or is removed"
         );
-        super::preview::warn(&[warning], output.may_ask())?;
+        crate::prompt::warn(&[warning], !output.yes)?;
     }
 
     let progress = ProgressBar::new(ids.len() as u64);

@@ -117,7 +117,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
         }
         SiteCommand::Delete { id, cascade } => {
             let what = format!("site {}", printable(&id));
-            super::site_report::warn_of_deletion(client, output, &id)?;
+            super::config::require_checks(client)?;
             removal::remove(client, ApiPath::new("sites").segment(&id)?, cascade, &what)?;
             if output.json { Ok(()) } else { output::line(&format!("{what}: deleted")) }
         }

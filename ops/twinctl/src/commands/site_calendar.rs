@@ -49,7 +49,7 @@ pub(super) fn losses(
         })?;
 
         if ids.is_empty() && off != Closure::ALL {
-            super::preview::warn(&[format!("in site {site}, no device that has been heard has {off}")], false)?;
+            crate::prompt::warn(&[format!("in site {site}, no device that has been heard has {off}")], false)?;
         }
         let count = counted(ids.len() as u64, "device");
         if ids.len() > CONVERGE_LINES_MAX {

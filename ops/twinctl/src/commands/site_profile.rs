@@ -34,15 +34,13 @@ pub(super) fn body(
     })
 }
 
-/// Previews the effects of `body`: of its time zone on reports, of its calendar on notifications, and of its tags on
-/// coverage. A new site has no twins, so its coverage audit is skipped, which keeps scripts that create many sites
-/// fast.
+/// Previews the effects of `body`: of its time zone on reports, and of its calendar on notifications.
 pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &SitePut) -> Result<(), CommandError> {
     let body = json!(body);
     if let Some(zone) = body["timeZone"].as_str()
         && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))
     {
-        super::preview::warn(&tested.warnings, false)?;
+        crate::prompt::warn(&tested.warnings, false)?;
     }
 
     if body["calendar"]["closed"].is_string() {
@@ -56,17 +54,10 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &S
             return Err(CommandError::Usage(problem));
         }
         let losses = super::site_calendar::losses(client, id, &<_>::default(), &calendar)?;
-        super::preview::warn(&losses, !losses.is_empty() && output.may_ask())?;
+        crate::prompt::warn(&losses, !losses.is_empty() && !output.yes)?;
     }
 
-    let Some(tags) = body.get("tags") else { return Ok(()) };
-    match client.get(ApiPath::new("sites").segment(id)?).and_then(|response| response.read::<Site>()) {
-        Ok(site) if json!(site.tags) != *tags => {
-            super::preview::check(client, output, json!({"effects": {"siteTags": {id: tags}}}), Vec::new()).map(drop)
-        }
-        Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
-        Err(error) => Err(error),
-    }
+    body.get("tags").map_or(Ok(()), |_| super::config::require_checks(client).map(drop))
 }
 
 /// Formats a site's time zone, tags and calendar. Empty if the site has none.

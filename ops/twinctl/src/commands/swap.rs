@@ -22,7 +22,6 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
     match command {
         DeviceSwapCommand::Replace { old, new, same_model, force } => {
             let body = DeviceReplacement { by: new.clone(), same_model: Some(same_model), force: Some(force) };
-            super::limit_ranges::check_replacement(client, output, &old, &new)?;
             let lost = if output.json { Vec::new() } else { series_without_keep(client, &old) };
             let answer = post(client, &old, "replace", &body)?;
             if output.json {
@@ -66,12 +65,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
             if let Some(new_id) = new_id.filter(|new_id| *new_id != id) {
                 // Change the device's id before moving it. In that order, both requests are safe to repeat.
                 client.get(ApiPath::new("sites").segment(&site)?)?;
-                post(
-                    client,
-                    &id,
-                    "replace",
-                    &DeviceReplacement { by: new_id.clone(), same_model: Some(true), force: None },
-                )?;
+                let path = ApiPath::new("twins").segment(&id)?.segment("replace")?.query("finalSite", &site);
+                let body = DeviceReplacement { by: new_id.clone(), same_model: Some(true), force: None };
+                client.ask(Request::new(Method::POST, path).json_of(&body).repeatable())?;
                 id = new_id;
             }
             let answer = post(client, &id, "move", &body)?;

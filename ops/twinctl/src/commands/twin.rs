@@ -60,7 +60,6 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TwinCommand) 
         }
         TwinCommand::Patch { target, body: argument, conditions, how } => {
             let body = body::read(&argument)?;
-            super::limit_ranges::check_patch(client, output, &target.id, target.at.as_deref(), &body)?;
             let ask = conditional(asked(Method::PATCH, path(&target)?, how)?, conditions)?;
             let answer = client.ask(ask.body("application/merge-patch+json", body))?;
             changed(output, &target, &answer, "patched")

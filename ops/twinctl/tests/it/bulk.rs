@@ -279,14 +279,17 @@ fn node_that_was_never_reached_is_not_retried() {
 #[test]
 fn slow_site_deletion_is_polled_until_done() {
     let deleting = answer("202 Accepted", "Content-Type: application/json\r\n", r#"{"id":"s","deleting":true}"#);
-    let reports = answer("200 OK", "Content-Type: application/json\r\n", r#"{"items":["t"]}"#);
-    let server = Server::start([reports, deleting.clone(), deleting, answer("204 No Content", "", "")]);
+    let server =
+        Server::start([crate::server::checks_losses(), deleting.clone(), deleting, answer("204 No Content", "", "")]);
     let ran = Operator::new().run(&server.url(), &["site", "rm", "s", "--cascade"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "site s: deleted\n"), "{ran:?}");
     assert_eq!(ran.stderr.matches("being deleted").count(), 1);
-    assert!(ran.stderr.starts_with("warning: this deletes the record of site s"), "{ran:?}");
-    assert_eq!(server.asked().line, "GET /api/v1/sites/s/reports");
+    assert_eq!(server.asked().line, "POST /api/v1/config:test");
     assert_eq!(server.asked().line, "DELETE /api/v1/sites/s?cascade=true");
+
+    let of_old_node = answer("200 OK", "Content-Type: application/json\r\n", r#"{"definitions":[],"sites":[]}"#);
+    let ran = Operator::new().run(&Server::start([of_old_node]).url(), &["site", "rm", "s", "--cascade"]);
+    assert!(ran.code == 1 && ran.stderr.contains("runs an earlier release"), "{ran:?}");
 
     let server = Server::start([answer("204 No Content", "", "")]);
     let ran = Operator::new().run(&server.url(), &["gateway", "rm", "--site", "s", "--name", "g", "--cascade"]);

@@ -103,7 +103,7 @@ fn a_second_run_changes_nothing_and_a_loss_needs_its_flag() {
 
     fs::remove_file(node.operator.path("chain/code.toml")).unwrap();
     edit(&node, "sites.csv", "store-3,Lyon Centre,Europe/Paris,south,SN-0003,bs-1\n", "");
-    node.fail(APPLY, 0, "behaviour fan is not in the folder; --prune deletes it");
+    node.fail(APPLY, 1, "behaviour fan was removed from the folder");
     node.fail(&format!("{APPLY} --prune"), 1, "add --discard keys,state");
     assert!(node.succeed(&format!("{APPLY} --prune --discard keys,state")).ends_with("2 changes applied\n"));
     assert_eq!(

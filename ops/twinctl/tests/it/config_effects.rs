@@ -104,8 +104,9 @@ fn dry_run_refuses_exactly_what_the_real_run_would() {
     write(&node, "extra.toml", &behaviours.concat());
     node.fail(DRY_RUN, 1, "behaviour b26: there would be 17 definitions");
     write(&node, "extra.toml", "[filter.all]\ndesired.required = ['mode']\n");
-    node.fail(APPLY, 0, "in 3 sites, such as store-1, a new box would get no maps");
-    assert_eq!(node.succeed(APPLY), "no changes to apply\n");
+    for run in [DRY_RUN, APPLY] {
+        node.fail(run, 1, "in 3 sites, such as store-1, a new box would get no maps");
+    }
 }
 
 #[test]
@@ -136,8 +137,11 @@ fn suspicious_values_and_those_that_stay_are_named() {
     );
     let ran = node.run(APPLY);
     for warning in ["in 1 site, such as store-3, a box would reject", "{site}-door-* would get no values"] {
-        assert!(ran.code == 0 && ran.stderr.contains(warning), "{ran:?}");
+        assert!(ran.code == 1 && ran.stderr.contains(warning), "{ran:?}");
     }
+    edit(&node, "boxes.toml", "# buses.cold", "buses.cold");
+    write(&node, "bus.toml", "");
+    node.succeed(APPLY);
     write(&node, "hook.toml", hook);
     node.succeed("site put by-hand");
     let ran = node.run(APPLY);
@@ -149,9 +153,10 @@ fn suspicious_values_and_those_that_stay_are_named() {
 }
 
 #[test]
-fn single_commands_warn_of_their_losses_and_go_on_without_a_terminal() {
+fn single_commands_are_refused_for_their_losses() {
     let node = with_fridges();
-    node.fail("rule delete very-warm", 0, "warning: 2 twins would lose rule very-warm (it is deleted");
+    node.succeed("rule delete very-warm");
+    node.fail("rule delete warm", 1, "would lose the guard of a limit");
     let rule = |when: &str| {
         json!({"name": "hot", "where": "site.tags.region = 'north'", "when": when, "alarm": {"severity": "critical"}})
             .to_string()
@@ -159,9 +164,8 @@ fn single_commands_warn_of_their_losses_and_go_on_without_a_terminal() {
     write(&node, "hot.json", &rule("properties.reported.temperature > 12"));
     write(&node, "blind.json", &rule("properties.reported.temperature > tags.limit"));
     assert_eq!(node.run("rule put hot @chain/hot.json").stderr, "");
-    node.fail("rule put hot @chain/blind.json", 0, "1 twin would lose rule hot (unreadable: tags.limit is missing)");
-    node.succeed("rule put hot @chain/hot.json");
-    node.fail("site put store-1 --tag region=nord", 0, "1 twin would lose rule hot");
-    node.fail("template delete fridge", 0, "a new device {site}-fridge-* would no longer get rule warm");
-    node.fail("series delete temperature", 0, "2 twins would lose series temperature");
+    node.fail("rule put hot @chain/blind.json", 1, "1 twin would lose rule hot (unreadable: tags.limit is missing)");
+    node.fail("site put store-1 --tag region=nord", 1, "1 twin would lose rule hot");
+    node.fail("template delete fridge", 1, "add --discard coverage");
+    node.fail("series delete temperature", 1, "add --discard readings");
 }

@@ -143,6 +143,19 @@ fn the_record_keeps_each_limit_and_names_a_move_in_both_sites() {
 }
 
 #[test]
+fn an_offset_is_kept_for_its_probe_but_not_for_a_new_one() {
+    let node = applied();
+    let calibrated = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,-0.4,";
+    edit(&node, "devices.csv", FISH, calibrated);
+    node.succeed(APPLY);
+    edit(&node, "devices.csv", calibrated, FISH);
+    node.fail(APPLY, 1, "would lose its calibration offset");
+
+    edit(&node, "devices.csv", FISH, "store-2,fridge-2,Fish fridge,5,cold,3,fridge,,store-2-fridge-1");
+    node.succeed(APPLY);
+}
+
+#[test]
 fn a_row_follows_a_replacement_and_a_closure_by_hand_stays() {
     let node = applied();
     node.succeed("device replace store-2-fridge-1 store-2-fridge-9");

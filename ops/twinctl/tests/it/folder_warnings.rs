@@ -1,5 +1,5 @@
-//! Tests the warnings about ineffective parts of a folder, and about manual edits that applying the folder would
-//! revert.
+//! Tests the refusal of ineffective parts of a folder, and the warnings about typos and about manual edits that applying
+//! the folder would revert.
 
 use std::fs;
 
@@ -41,6 +41,9 @@ fn a_part_without_effect_is_named_with_its_line_in_every_run() {
         for _ in 0..2 {
             let ran = node.run(&format!("{APPLY} --discard coverage"));
             assert!(ran.stderr.contains(warning) && !ran.stdout.contains("matches"), "{warning}: {ran:?}");
+            // A guessed typo is only a warning, unless it concerns a limit or an offset.
+            let is_guess = ["boxes.toml:10: nothing reads Setpoint", r#"did you mean "label"?"#].contains(&warning);
+            assert_eq!(ran.code, i32::from(!is_guess), "{warning}: {ran:?}");
         }
 
         write(&node, file, &original);
@@ -49,17 +52,60 @@ fn a_part_without_effect_is_named_with_its_line_in_every_run() {
 }
 
 #[test]
-fn a_template_that_loses_to_its_former_name_is_named_until_that_is_pruned() {
+fn a_renamed_template_is_refused_until_its_former_name_is_pruned() {
     let node = applied();
     edit(&node, "devices.toml", "[template.fridge]", "[template.milk]");
     edit(&node, "devices.toml", "max = 8", "max = 6");
 
-    for _ in 0..2 {
-        node.fail(APPLY, 0, "devices.toml:9: properties.temperature.max of template milk has no effect");
-    }
+    node.fail(APPLY, 1, "template fridge was removed from the folder");
+    node.put("templates/fridge", node.read("templates/fridge"));
+    node.fail(APPLY, 1, "devices.toml:9: properties.temperature.max of template milk has no effect");
+    node.fail("template get milk", 1, "not-found");
     node.succeed(&format!("{APPLY} --prune --discard coverage,readings,state"));
     assert_eq!(node.read("twins/store-1-fridge-1/description")["properties"]["temperature"]["max"], 6);
     assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+}
+
+#[test]
+fn a_definition_that_left_the_folder_must_be_pruned_or_adopted_by_hand() {
+    let node = applied();
+    let role =
+        |name: &str| format!("[role.{name}]\nscope = 'steer'\nsites = 'all'\nmembers = ['{name}@chain.example']\n");
+    write(&node, "roles.toml", &(role("former") + &role("kept")));
+    node.succeed(APPLY);
+    write(&node, "roles.toml", "");
+    node.put("roles/kept", json!({"scope": "steer", "sites": "all", "members": ["kept@chain.example"]}));
+
+    let ran = node.run(APPLY);
+    assert!(
+        ran.code == 1 && ran.stderr.contains("role former was removed") && !ran.stderr.contains("role kept was"),
+        "{ran:?}"
+    );
+    node.succeed("role delete former");
+    node.succeed(APPLY);
+
+    write(&node, "prices.ods", "");
+    node.fail(APPLY, 1, "prices.ods: this kind of spreadsheet cannot be read");
+}
+
+#[test]
+fn a_table_that_a_spreadsheet_has_saved_again_is_typed_from_the_twins() {
+    let node = applied();
+    let table = |header: &str, cells: &str| {
+        write(&node, "tills.csv", &format!("site;device;tags.installed;{header}\nstore-1;till-1;{cells}\n"));
+    };
+    table("tags.release:text", "2026-03-15;1.10");
+    node.succeed(APPLY);
+
+    table("tags.release", "15.03.2026;1,1");
+    node.fail(APPLY, 1, "tills.csv:2: tags.release is 1,1, but the twin has the text 1.10");
+    table("tags.release", "16.03.2026;1.20");
+    node.succeed(APPLY);
+    let tags = node.read("twins/store-1-till-1")["tags"].take();
+    assert_eq!([&tags["installed"], &tags["release"]], ["2026-03-16", "1.20"]);
+
+    table("tags.release", "04.03.2026;1.20");
+    node.fail(APPLY, 1, "04.03.2026\" is not written like the twins' dates");
 }
 
 #[test]
@@ -72,7 +118,9 @@ fn the_table_of_sites_states_the_editable_properties() {
     );
     write(&node, "fans.csv", "site,editable\nstore-1,fan\nstore-2,\"/fan, /price\"\nstore-3,/price\n");
 
-    node.fail(APPLY, 0, "fans.toml:2: rule fan may not write /fan in 1 site, such as store-3");
+    node.fail(APPLY, 1, "fans.toml:2: rule fan may not write /fan in 1 site, such as store-3");
+    edit(&node, "fans.toml", "when =", "where = \"site != 'store-3'\"\nwhen =");
+    node.succeed(APPLY);
     assert_eq!(node.read("sites/store-2/edit-policy")["editable"], json!(["/fan", "/price"]));
     edit(&node, "fans.csv", "3,/price", "3,no");
     node.fail(APPLY, 1, "fans.csv:4: editable lists properties");

@@ -73,21 +73,22 @@ fn a_confirmed_loss_of_a_watch_is_applied() {
 }
 
 #[test]
-fn a_limit_outside_its_range_is_named_by_each_command_that_writes_it() {
+fn a_limit_outside_its_range_is_refused_by_each_command_that_writes_it() {
     let node = applied(EXAMPLE, 4);
-    let warning = |command: &str| {
-        let ran = node.run(command);
-        assert_eq!(ran.code, 0, "{ran:?}");
-        ran.stderr.lines().find(|line| line.contains("is outside the limitRange")).map(str::to_owned)
-    };
+    node.succeed(r#"twin patch store-1-fridge-1 {"tags":{"limit":6}}"#);
 
-    assert_eq!(warning(r#"twin patch store-1-fridge-1 {"tags":{"limit":6}}"#), None);
-    assert_eq!(
-        warning("twin patch store-1-freezer-1 --at tags/limit 18").unwrap(),
-        "warning: tags.limit = 18 is outside the limitRange of -25 to -12 for temperature of store-1-freezer-1"
+    node.fail("twin patch store-1-freezer-1 --at tags/limit 18", 1, "18 is outside its limitRange of -25 to -12");
+    node.fail("device replace store-1-fridge-1 store-1-freezer-2", 1, "add --discard coverage");
+
+    let change = r#"--where deviceId='store-2-fridge-1' --tags {"limit":80}"#;
+    let preview = node.run(&format!("change start up {change} --dry-run"));
+    assert!(format!("{preview:?}").contains("80 is outside its limitRange"), "{preview:?}");
+    node.succeed(&format!("change start up {change} --discard coverage"));
+    twin_testkit::blocking::wait_for(
+        "the limit",
+        || node.read("twins/store-2-fridge-1/tags/limit"),
+        |limit| limit == 80,
     );
-    assert!(warning("device replace store-1-fridge-1 store-1-freezer-2").is_some());
-    assert!(warning(r#"change start up --where site='store-2' --tags {"limit":80}"#).is_some());
 }
 
 #[test]
@@ -118,7 +119,7 @@ fn alarm_test_names_each_step_and_doctor_a_missing_heartbeat() {
 
     assert!(!node.run("doctor").stdout.contains("has no heartbeat"));
     node.succeed("sink delete heartbeat");
-    node.succeed("policy delete alarms");
+    node.succeed("policy delete alarms --discard coverage");
     let findings = node.run("doctor").stdout;
     assert!(findings.contains("has no heartbeat") && findings.contains("no policy tells anybody"), "{findings}");
 }

@@ -276,6 +276,7 @@ fn cells_are_added_listed_recovered_and_removed() {
         json("201 Created", cell),
         listed(cell),
         json("200 OK", r#"{"enabled":true,"movesReplicas":true,"activity":"waiting for n3"}"#),
+        crate::server::checks_losses(),
         json("202 Accepted", &recovering),
         listed(&recovering),
         listed(cell),
@@ -294,8 +295,8 @@ fn cells_are_added_listed_recovered_and_removed() {
     let ran = operator.run(&server.url(), &["cell", "recover", "berlin", "--from", "n2"]);
     assert!(ran.code == 0 && ran.stdout.contains("recovered, and led by n2"), "{ran:?}");
     assert_eq!(operator.run(&server.url(), &["cell", "remove", "berlin"]).code, 0);
-    let asked: Vec<String> = (0..6).map(|_| server.asked().line).collect();
-    assert_eq!([&*asked[2], &*asked[5]], ["POST /api/v1/cells/berlin/recover", "DELETE /api/v1/cells/berlin"]);
+    let asked: Vec<String> = (0..7).map(|_| server.asked().line).collect();
+    assert_eq!([&*asked[3], &*asked[6]], ["POST /api/v1/cells/berlin/recover", "DELETE /api/v1/cells/berlin"]);
 }
 
 #[test]

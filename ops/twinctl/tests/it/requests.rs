@@ -78,10 +78,8 @@ fn a_twin_is_registered_at_a_site_and_deleted() {
 #[test]
 fn devices_are_replaced_and_moved_and_move_requires_a_choice_of_desired_values() {
     let series = r#"{"items":[{"name":"door","points":[[1,1]]},{"name":"kept","keep":"P90D","points":[[1,4]]},{"name":"empty","points":[]}]}"#;
-    let no_templates = r#"{"items":[]}"#;
-    let server = Server::start(
-        [no_templates, series, r#"{"omitted":["/fw"]}"#, r#"{"moved":true}"#].map(|body| json("200 OK", body)),
-    );
+    let server =
+        Server::start([series, r#"{"omitted":["/fw"]}"#, r#"{"moved":true}"#].map(|body| json("200 OK", body)));
     let operator = Operator::new();
     let ran = operator.run(&server.url(), &["device", "replace", "a", "b"]);
     assert_eq!(
@@ -90,7 +88,6 @@ fn devices_are_replaced_and_moved_and_move_requires_a_choice_of_desired_values()
          desired/fw was not copied: one of the twins has no tags.model, so the devices may be different models\n",
         "{ran:?}"
     );
-    assert_eq!(server.asked().line, "GET /api/v1/templates");
     assert_eq!(server.asked().line, "GET /api/v1/twins/a/series");
     assert_eq!(server.asked().line, "POST /api/v1/twins/a/replace");
     let ran = operator.run(&server.url(), &["device", "move", "a", "--site", "s"]);

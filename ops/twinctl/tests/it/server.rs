@@ -113,3 +113,8 @@ fn serve(stream: &mut (impl Read + Write), answer: &str) -> io::Result<Asked> {
     stream.flush()?;
     Ok(Asked { line: request.line.clone(), body: String::from_utf8(request.body.clone()).unwrap(), request })
 }
+
+/// The response by which a node shows that it checks writes for losses.
+pub(crate) fn checks_losses() -> String {
+    json("200 OK", r#"{"definitions":[],"sites":[],"revision":1}"#)
+}

@@ -128,16 +128,36 @@ fn yes_answers_the_prompts_of_all_commands() {
     node.succeed("change start later --where site='store-3' --tags {\"a\":1} --at 2999-01-01T00:00:00Z");
     node.succeed("change pause later");
 
-    for words in [
-        "change resume later --confirm",
-        r#"change start now --where site='store-1' --tags {"b":1} --confirm"#,
-        r#"change start loose --where deviceId='store-2-fridge-1' --tags {"limit":40}"#,
-        r#"twin patch store-1-fridge-1 {"tags":{"limit":40}}"#,
-        "site delete store-2 --cascade",
-        "template delete freezer",
-    ] {
+    for words in
+        ["change resume later --confirm", r#"change start now --where site='store-1' --tags {"b":1} --confirm"#]
+    {
         asks_without_yes(words);
     }
+}
+
+#[test]
+fn only_a_person_or_discard_accepts_a_loss() {
+    let node = with_folder("../../examples/chain");
+    crate::config::write(
+        &node,
+        "probe.toml",
+        "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }",
+    );
+    node.succeed(crate::config::APPLY);
+    node.post("templates/probe/messages", json!({"id": "store-1-freezer-1", "t": -20}));
+
+    let loosening = r#"twin patch store-1-fridge-1 {"tags":{"limit":40}}"#;
+    for (words, kind) in [
+        (loosening, "coverage"),
+        ("template delete freezer", "coverage"),
+        ("site delete store-1 --cascade", "readings"),
+    ] {
+        node.fail(&format!("{words} --yes"), 1, &format!("add --discard {kind}"));
+        assert_eq!(answering(&node, &format!("{words} --yes"), "y"), (Some(1), false), "{words}");
+        assert_eq!(answering(&node, words, "n"), (Some(1), true), "{words}");
+    }
+    assert_eq!(answering(&node, loosening, "y"), (Some(0), true));
+    node.succeed("site delete store-1 --cascade --discard readings");
 }
 
 #[test]

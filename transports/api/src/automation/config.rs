@@ -30,6 +30,11 @@ pub struct ConfigTest {
     /// The names of the series that templates' watches would use. Pruning does not delete these series.
     #[serde(default)]
     pub watch_series: Vec<String>,
+    /// The revision of the definitions that were tested. The plan's steps send it as the parameter `checked`.
+    pub revision: Option<u64>,
+    /// For each stored definition that a configuration folder wrote last, as `COLLECTION/NAME`, that folder's name.
+    #[serde(default)]
+    pub folders: std::collections::BTreeMap<String, String>,
 }
 
 /// The effect that storing an item would have.

@@ -20,6 +20,10 @@ pub struct DefinitionInCell {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub undelivered: Option<UndeliveredSteps>,
+    /// For a template with a watch, the number of twins that its watches covered in the latest audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub watched_twins: Option<u64>,
 }
 
 /// A notification policy's undelivered steps in one cell. A step counts if neither its message nor the fallback's was

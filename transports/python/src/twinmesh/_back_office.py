@@ -77,12 +77,15 @@ class AsyncClient(AsyncTwinClient):
         """Creates a site, or changes the given settings."""
         return cast(Site, await self._json("PUT", "/sites/{}", site, json=settings or {}, key=key))
 
-    async def delete_site(self, site: str, *, cascade: bool = False) -> None:
-        """Deletes an empty site, or with `cascade` also its twins and gateways. Returns once the site is gone."""
+    async def delete_site(self, site: str, *, cascade: bool = False, discard: str | None = None) -> None:
+        """Deletes an empty site, or with `cascade` also its twins and gateways. Returns once the site is gone.
+
+        A site that has a record needs `discard="readings"`.
+        """
         has_begun = False
         while True:
             try:
-                response = await self.request("DELETE", "/sites/{}", site, params={"cascade": cascade}, extra_seconds=DELETION_SECONDS)
+                response = await self.request("DELETE", "/sites/{}", site, params={"cascade": cascade, "discard": discard}, extra_seconds=DELETION_SECONDS)
             except NotFound:
                 if has_begun:
                     return

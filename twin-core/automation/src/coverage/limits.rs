@@ -13,7 +13,7 @@ use twin_core::value::Members;
 
 use super::{CoveragePair, Lapse, LapseCause, Subject, type_name};
 use crate::definitions::{Definitions, Excess, NoReading, Rule, Series, Side, Trigger, TwinLimit, draft};
-use crate::fields::TwinFields;
+use crate::fields::{TwinFields, dotted};
 use crate::limits::{
     GUARD_DELAY_MS_MAX, MAX_AGE_MS, READING_AHEAD_MAX, SERIES_STEP_MS, SILENT_VALUE_DELAY_MS, UNHEARD_MS_MAX,
     UNLISTED_PENDING_MS,
@@ -74,7 +74,7 @@ impl Definitions {
     /// Finds a block-stored series whose current step shows when the limit's value was last reported. The series' step
     /// length must be short enough for the value's `maxAge`. Every report that carries the value advances the current
     /// step, even if the value is unchanged, so the value's age needs no separate row.
-    fn confirming_series<'a>(&'a self, limit: TwinLimit<'_>, twin: TwinFields<'a>) -> Option<&'a Series> {
+    pub(crate) fn confirming_series<'a>(&'a self, limit: TwinLimit<'_>, twin: TwinFields<'a>) -> Option<&'a Series> {
         let step_ms_max = SERIES_STEP_MS.max(limit.max_age_ms()? / 2);
         let kept =
             self.selected_series(twin).filter(|series| series.blocks.is_some() && series.path == limit.property.path);
@@ -200,22 +200,25 @@ impl Subject<'_> {
         }
 
         let reason = format!("the device reports {}, but no template selects it: check its name", property.name);
-        let limit = LimitPair {
-            side: Side::Max,
-            guards: Vec::new(),
-            is_watched: false,
-            tag: None,
-            has_own: false,
-            is_exceeded: false,
-            warnings: Vec::new(),
-        };
-        Some(CoveragePair {
-            name: template.clone(),
-            severity: Some(Severity::Major),
-            values: vec![property.path.clone()],
-            lapse: Some(LapseCause::Unguarded.because(reason)),
-            limit: Some(limit),
-        })
+        Some(unlimited_pair(template, &property.path, reason))
+    }
+
+    /// Returns a pair with a lapse for each marked property that has no binding limit any more. A preview has none,
+    /// since it compares the limits themselves.
+    pub(super) fn lost_pairs(&self) -> Vec<CoveragePair> {
+        let is_audit = self.definitions.may_have_marks() && self.facts.clock().is_some();
+        let mark = is_audit.then(|| self.facts.agenda()?.mark.as_deref()).flatten();
+        let marked =
+            mark.filter(|mark| !mark.is_outdated(self.definitions)).into_iter().flat_map(|mark| &mark.properties);
+
+        let lost = marked.filter(|marked| self.limits.iter().all(|limit| limit.property.path != marked.path));
+        let pair = lost.map(|marked| {
+            let name = dotted(&marked.path);
+            let reason =
+                format!("{name} has lost its limit: restore it, or write the twin's tags with discard=coverage");
+            unlimited_pair(&marked.template, &marked.path, reason)
+        });
+        pair.collect()
     }
 
     fn tells_person(&self, rule: &Rule) -> bool {
@@ -226,8 +229,9 @@ impl Subject<'_> {
     /// How long the twin may be `pending` before the lapse opens an alarm; `None` if it has no binding limit.
     pub(super) fn pending_delay_ms(&self) -> Option<u64> {
         let max_age_ms = self.limits.iter().map(|limit| limit.max_age_ms().unwrap_or(UNHEARD_MS_MAX)).min()?;
-        let has_worked =
-            self.facts.unheard_ms().is_some() || self.twin.replaces().is_some() || self.twin.applied("was").is_some();
+        let has_worked = self.facts.unheard_ms().is_some()
+            || self.twin.is_successor()
+            || self.facts.agenda().is_some_and(|agenda| agenda.is_marked(None));
 
         Some(if has_worked {
             max_age_ms
@@ -279,7 +283,12 @@ impl Subject<'_> {
                     && !is_too_old(clock.now.get().saturating_sub(end_ms).max(0).cast_unsigned())
             })
         });
-        if is_confirmed {
+        let silence_ms = || {
+            let (_, arrived_at) = self.facts.agenda()?.mark.as_ref()?.of(&limit.property.path)?.step?;
+            let step_ms = self.definitions.confirming_series(limit, self.twin)?.step_ms.min(SERIES_STEP_MS);
+            Some(self.facts.site_time()?.since(arrived_at.plus(step_ms)))
+        };
+        if is_confirmed && !silence_ms().is_some_and(is_too_old) {
             return None;
         }
 
@@ -315,6 +324,26 @@ impl Subject<'_> {
             format!("{} is {value}, beyond its {} of {bound}, and no alarm is open", limit.property.name, side.name());
         let lapse = LapseCause::Outside.because(reason);
         Some(if guards.iter().any(is_in_force) { lapse } else { lapse.after(Lapse::NEVER) })
+    }
+}
+
+/// The pair of a property that should have the limit of `template`, but has none.
+fn unlimited_pair(template: &DefinitionName, path: &Path, reason: String) -> CoveragePair {
+    let limit = LimitPair {
+        side: Side::Max,
+        guards: Vec::new(),
+        is_watched: false,
+        tag: None,
+        has_own: false,
+        is_exceeded: false,
+        warnings: Vec::new(),
+    };
+    CoveragePair {
+        name: template.clone(),
+        severity: Some(Severity::Major),
+        values: vec![path.clone()],
+        lapse: Some(LapseCause::Unguarded.because(reason)),
+        limit: Some(limit),
     }
 }
 

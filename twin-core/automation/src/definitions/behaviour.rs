@@ -188,8 +188,6 @@ impl DefinitionSet {
     }
 }
 
-impl StoredDefinition {}
-
 fn take_previous(body: &mut Value) -> Option<Value> {
     if let Value::Object(members) = body { members.remove(PREVIOUS) } else { None }
 }

@@ -32,6 +32,7 @@ pub struct Definitions {
     /// See [`DefinitionSet::sweep_revision`].
     pub sweep_revision: u64,
     restored_revision: u64,
+    pub(crate) consent_revision: u64,
     /// The rules, including those generated from watches.
     pub rules: Vec<Rule>,
     /// The total size of the rules' `when` and `until`.
@@ -62,6 +63,18 @@ pub(crate) struct Selection {
     pub(crate) behaviour: Option<usize>,
     /// The template whose `messages` apply.
     pub(crate) messages: Option<usize>,
+    pub(crate) limits: Vec<SelectedLimit>,
+}
+
+/// A property of a twin that has a binding limit.
+#[derive(Clone, Debug)]
+pub(crate) struct SelectedLimit {
+    pub(crate) path: Path,
+    pub(crate) template: DefinitionName,
+    /// Whether the twin must report the property.
+    pub(crate) is_required: bool,
+    /// The number of the series that shows when the value was last reported.
+    pub(crate) series: Option<u64>,
 }
 
 impl Definitions {
@@ -73,6 +86,7 @@ impl Definitions {
     pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
         all.restored_revision = set.restored_revision;
+        all.consent_revision = set.consent_revision;
 
         for stored in &set.all {
             match stored.kind {
@@ -183,6 +197,7 @@ impl Definitions {
         selecting.clone().any(|rule| rule.revision > swept || rule.is_of_watch())
             || !agenda.rules.iter().map(|state| &state.name).chain(&agenda.store_rules).all(is_unchanged)
             || agenda.watch.is_some()
+            || agenda.mark.as_ref().is_some_and(|mark| mark.is_outdated(self))
             || agenda.heard_until.is_some() && !selecting.any(|rule| matches!(rule.trigger, Trigger::Silence { .. }))
             || !agenda.steps.iter().all(|(number, _)| is_charted(*number))
             || agenda.behaviour.as_ref().is_some_and(|state| behaviour.is_none_or(|own| own.number != state.number))
@@ -193,9 +208,14 @@ impl Definitions {
         self.series.iter().filter(move |series| series.selects(twin)).take(TWIN_SERIES_MAX)
     }
 
-    /// Returns true if at least one rule, series or binding limit is defined.
+    /// Returns true if at least one rule, series or binding limit is defined, or a twin may have lost its limit.
     pub fn has_monitoring(&self) -> bool {
-        !self.rules.is_empty() || !self.series.is_empty() || self.has_binding_limit()
+        !self.rules.is_empty() || !self.series.is_empty() || self.may_have_marks()
+    }
+
+    /// Returns true if a template has, or has ever had, limits that may be binding.
+    pub(crate) fn may_have_marks(&self) -> bool {
+        self.has_binding_limit() || !self.former_limits.is_empty()
     }
 
     /// Returns true if a rule or a series reads a reported value that the twin has. If `is_unknown` is set (some of the
@@ -307,7 +327,18 @@ impl Definitions {
             rules: indexes(&self.rules, |rule| rule.selects(twin)).collect(),
             series: indexes(&self.series, |series| series.selects(twin)).take(TWIN_SERIES_MAX).collect(),
             sinks: indexes(&self.sinks, |sink| sink.selects(twin)).collect(),
+            limits: self.selected_limits(twin),
         }
+    }
+
+    pub(crate) fn selected_limits(&self, twin: TwinFields<'_>) -> Vec<SelectedLimit> {
+        let selected = self.binding_limits(twin).into_iter().map(|limit| SelectedLimit {
+            path: limit.property.path.clone(),
+            template: limit.template().clone(),
+            is_required: limit.is_required(),
+            series: self.confirming_series(limit, twin).map(|series| series.number),
+        });
+        selected.collect()
     }
 
     fn check_for_loops(&self) -> Result<(), Refusal> {

@@ -94,8 +94,16 @@ impl StoreCatalog {
         if let Value::Object(members) = &mut body {
             members.extend(during.map(|during| ("during".into(), during)));
         }
-        let stored =
-            |kind| StoredDefinition { kind, name, number: revision, revision, body, target: None, paused: None };
+        let stored = |kind| StoredDefinition {
+            kind,
+            name,
+            number: revision,
+            revision,
+            body,
+            target: None,
+            paused: None,
+            folder: None,
+        };
         match kind.as_str() {
             "rule" => self.rules.push(Rule::parse(&stored(DefinitionKind::Rule))?),
             "filter" => self.filters.push((revision, Filter::parse(&stored(DefinitionKind::Filter))?)),

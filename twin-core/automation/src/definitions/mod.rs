@@ -18,7 +18,7 @@ mod wording;
 
 pub use behaviour::Behaviour;
 pub use compiled::Definitions;
-pub(crate) use compiled::Selection;
+pub(crate) use compiled::{SelectedLimit, Selection};
 pub use filter::FILTER_CODE_PREFIX;
 pub(crate) use for_store::StoreCatalog;
 pub use messages::MessageMap;
@@ -31,8 +31,8 @@ pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
 pub(crate) use template::LinkedAlarm;
 pub use template::{
-    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX, Side,
-    TemplateWords, TwinDescription,
+    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitChange, LimitHistory, LimitLoss, LimitTag, OwnLimits,
+    SITE_TAG_PREFIX, Side, SwappedTwin, TemplateWords, TwinDescription, TwinUnder,
 };
 pub(crate) use template::{Excess, LimitedProperty, NoReading, TwinLimit, draft};
 pub use wording::AlarmWords;

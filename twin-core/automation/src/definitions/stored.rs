@@ -98,6 +98,8 @@ record! {
         pub target: Option<SinkTarget>,
         /// Why a sink is paused.
         pub paused: Option<String>,
+        /// The name of the configuration folder that wrote the definition last; `None` after any other write.
+        pub folder: Option<String> = None,
     }
 }
 
@@ -120,6 +122,8 @@ record! {
         pub former_limits: Vec<(WallTime, StoredDefinition)> = Vec::new(),
         /// The numbers of the series that watches use.
         pub watch_series: Vec<u64> = Vec::new(),
+        /// The revision of the latest edit whose caller accepted a loss of coverage. Twins' older marks are outdated.
+        pub consent_revision: u64 = 0,
     }
 }
 
@@ -145,6 +149,7 @@ impl DefinitionSet {
             coverage: StoredCoverage::Limits,
             former_limits: Vec::new(),
             watch_series: Vec::new(),
+            consent_revision: 0,
         }
     }
 
@@ -182,7 +187,7 @@ impl DefinitionSet {
         let paused = old.filter(|old| old.target == target).and_then(|old| old.paused.clone());
 
         let mut next = self.clone();
-        let definition = StoredDefinition { kind, name, number, revision, body, target, paused };
+        let definition = StoredDefinition { kind, name, number, revision, body, target, paused, folder: None };
         old.map_or(Ok(()), |old| definition.check_keeps_blocks(old))?;
         next.insert(definition)?;
         next.edited(kind, self.has_active_templates() || next.has_active_templates());
@@ -203,6 +208,17 @@ impl DefinitionSet {
             drop(self.follow_watches());
         }
         true
+    }
+
+    /// Records the configuration folder, if any, that has just written a definition. Returns whether it has changed.
+    pub fn set_folder(&mut self, kind: DefinitionKind, name: &DefinitionName, folder: Option<String>) -> bool {
+        self.position(kind, name).is_ok_and(|at| std::mem::replace(&mut self.all[at].folder, folder.clone()) != folder)
+    }
+
+    /// Records that the caller of the latest edit has accepted a loss of coverage.
+    pub const fn consent(&mut self) {
+        self.consent_revision = self.revision;
+        self.sweep_revision = self.revision;
     }
 
     /// Adds or replaces a definition, and checks the count and size limits.

@@ -4,6 +4,7 @@ mod creation;
 mod description;
 mod limit_history;
 mod limits;
+mod losses;
 mod own_limits;
 mod site_tags;
 mod temperature;
@@ -30,6 +31,7 @@ pub use self::limit_history::LimitHistory;
 pub use self::limits::Side;
 use self::limits::StatedLimits;
 pub(crate) use self::limits::{Excess, LimitedProperty, NoReading, TwinLimit};
+pub use self::losses::{LimitChange, LimitLoss, SwappedTwin, TwinUnder};
 pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
 pub use self::site_tags::SITE_TAG_PREFIX;
 pub(crate) use self::watch::LinkedAlarm;
@@ -159,8 +161,6 @@ impl Template {
             && self.selector.selects(twin)
     }
 }
-
-impl StoredDefinition {}
 
 fn section(body: &Body<'_>, kind: SectionKind) -> Result<Members, Refusal> {
     let members = body.read(kind.name(), "an object", Value::as_object)?.cloned().unwrap_or_default();

@@ -60,7 +60,16 @@ impl DefinitionSet {
         let number = self.revision + 1;
         let kind = DefinitionKind::Series;
         let body = Value::Object(body);
-        self.insert(StoredDefinition { kind, name, number, revision: number, body, target: None, paused: None })?;
+        self.insert(StoredDefinition {
+            kind,
+            name,
+            number,
+            revision: number,
+            body,
+            target: None,
+            paused: None,
+            folder: None,
+        })?;
         self.edited(kind, false);
         Ok(number)
     }

@@ -82,7 +82,8 @@ impl Turn<'_, '_> {
             return;
         }
         let alarm = self.dated(Alarm::new(0, source, name.to_owned(), severity, at), at).with_details(details);
-        let mut alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), ..alarm };
+        let limits = self.definitions.broken_limits(self.hooked.twin(), &alarm.details);
+        let mut alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), limits, ..alarm };
         self.inherit_acknowledgement(&mut alarm);
         self.store_open(alarm.clone());
         self.effects.counts.alarms_opened += 1;

@@ -258,8 +258,11 @@ fn is_read(turn: &Turn<'_, '_>, value: &UnknownValue) -> bool {
     turn.definitions.monitored_paths(TwinFields::Live(turn.hooked.twin())).any(|path| value.path.covers(path))
 }
 
-/// Returns true if the site's system alarms are enabled. If they are not, schedules a wake-up to check again.
+/// Returns true if the twin gets system alarms. If its site has turned them off, schedules a wake-up to check again.
 fn has_system_alarms(turn: &mut Turn<'_, '_>) -> bool {
+    if TwinFields::Live(turn.hooked.twin()).is_retired() {
+        return false;
+    }
     let is_on = turn.environment.has_system_alarms(&turn.site);
     if !is_on {
         turn.wake_at(turn.now().plus(OFFLINE_ALARM_MS));

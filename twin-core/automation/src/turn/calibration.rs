@@ -44,19 +44,22 @@ pub(super) fn calibrate_direct_report(command: &mut TwinCommand, twin: &Twin) {
     }
 }
 
+/// Adds the offsets to the properties in `value`, which is written at `path`. As in a message, a property may be inside a
+/// Plug and Play component.
 fn add_offsets(offsets: &Offsets, path: &Path, value: &mut Value) {
-    for (property, offset) in &offsets.0 {
-        let reading = match (path.keys(), &mut *value) {
-            ([], Value::Object(members)) => members.get_mut(property.as_str()),
-            ([key], value) if **key == **property => Some(value),
-            _ => None,
-        };
-        if let Some(reading) = reading
-            && let Some(number) = reading.as_f64()
-        {
-            let mut sum = number.into();
-            calibrate(&mut sum, *offset);
-            *reading = sum.as_f64().unwrap_or(number).into();
+    match (path.keys(), &mut *value) {
+        ([] | [_], Value::Object(members)) if !offsets.0.is_empty() => {
+            for (name, member) in members.iter_mut() {
+                add_offsets(offsets, &path.child(name), member);
+            }
         }
+        ([property] | [_, property], reading) => {
+            if let Some((number, offset)) = reading.as_f64().zip(offsets.0.get(&**property)) {
+                let mut sum = number.into();
+                calibrate(&mut sum, *offset);
+                *reading = sum.as_f64().unwrap_or(number).into();
+            }
+        }
+        _ => {}
     }
 }

@@ -40,6 +40,21 @@ pub trait Environment {
         None
     }
 
+    /// Whether all nodes run a release that keeps twins' marks.
+    fn keeps_marks(&self) -> bool {
+        true
+    }
+
+    /// False only in simulations that test the marks alone.
+    fn checks_losses(&self) -> bool {
+        true
+    }
+
+    /// When the maps of a gateway's box last changed.
+    fn maps_changed_at(&self, _: &GatewayId) -> Option<WallTime> {
+        None
+    }
+
     /// Counts a write that a filter refused.
     fn filter_refused(&self) {}
 }

@@ -17,6 +17,7 @@ use super::edits::Edits;
 use super::effects::Environment;
 use super::history::LateReadings;
 use super::mail::take_message;
+use super::marks::{MarkingWrite, Marks};
 use super::messages::DeviceMessages;
 use super::readings::{Readings, schedule_polled_values};
 use super::reminders::Reminders;
@@ -40,6 +41,7 @@ pub(super) struct Orchestrator<'t, 'h> {
     pub(super) rules: Rules<'t>,
     pub(super) late_readings: LateReadings<'t>,
     pub(super) readings: Readings<'t>,
+    pub(super) marks: Marks<'t>,
     watch: Watch<'t>,
     twin_behaviour: TwinBehaviour<'t>,
     calls: Calls<'t>,
@@ -72,6 +74,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
                 recoveries: Tracked::new(&mut agenda.recoveries),
             },
             readings: Readings::new(&mut agenda.steps, &mut agenda.unconfirmed, in_tenure_at),
+            marks: Marks { mark: Tracked::new(&mut agenda.mark), write: MarkingWrite::default() },
             watch: Watch {
                 device: Tracked::new(&mut agenda.watch),
                 offline: Tracked::new(&mut agenda.offline),
@@ -134,6 +137,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
             self.late_readings.follow(turn);
         }
 
+        self.marks.follow(turn, &self.readings.steps);
         self.schedule();
         unreadable
     }
@@ -148,6 +152,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
                 unreachable!("a message is taken as a command")
             }
             TwinRequest::HeldValues => return Ok(TwinResponse::HeldValues(rules.held_values(turn))),
+            TwinRequest::MarkedLimits => return Ok(TwinResponse::MarkedLimits(self.marks.limits(turn.definitions))),
             TwinRequest::Message(message) => take_message(turn, message, None)?,
             TwinRequest::KeyedMessage { message, key, fingerprint } => {
                 take_message(turn, message, Some(KeyedChange { key, fingerprint }))?
@@ -231,6 +236,7 @@ impl<'t, 'h> Orchestrator<'t, 'h> {
         self.rules.follow_silence(turn, None);
         self.rules.evaluate_all(turn, &self.watch, None);
         self.late_readings.follow(turn);
+        self.marks.follow(turn, &self.readings.steps);
         self.schedule();
     }
 

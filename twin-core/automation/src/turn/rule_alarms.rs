@@ -40,6 +40,7 @@ impl Rules<'_> {
         let twin = TwinFields::Live(turn.hooked.twin());
         let ending = match Limits::of(rule, twin).ending(held) {
             Some(Ending::Recovered) if turn.definitions.is_still_outside(rule, twin) => Some(Ending::Outside),
+            Some(Ending::Recovered) if has_new_maps(turn, rule) => Some(Ending::Edited),
             ending => ending,
         };
         turn.clear_alarm(AlarmSource::Rule, rule.name.as_str(), at, ending);
@@ -106,6 +107,14 @@ impl Rules<'_> {
             turn.clear_alarm(AlarmSource::System, FAILED_ALARM, now, ending);
         }
     }
+}
+
+/// Returns true if the maps of the twin's box have changed since the rule's alarm opened. Another register or scale gives
+/// other readings of the same temperature.
+fn has_new_maps(turn: &Turn<'_, '_>, rule: &Rule) -> bool {
+    let changed_at = || turn.environment.maps_changed_at(turn.hooked.twin().last_gateway()?);
+    let open = turn.open_alarm_at(AlarmSource::Rule, rule.name.as_str());
+    open.is_some_and(|at| changed_at() > Some(turn.alarms()[at].opened_at))
 }
 
 pub(super) fn open_flapping_alarm(turn: &mut Turn<'_, '_>, rule: &Rule) {

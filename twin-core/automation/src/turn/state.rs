@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
-use twin_core::fleet_change::FleetChangeAction;
-use twin_core::history::Author;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::json::JsonText;
 use twin_core::numbers::{Version, WallTime};
@@ -14,7 +12,7 @@ use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::rows::RowKind;
 use twin_core::section::SectionKind;
-use twin_core::twin::{HookedTurn, Twin, WriteCheck};
+use twin_core::twin::{HookedTurn, Twin};
 use twin_core::value::{Members, Value};
 use twin_core::will::{WillChange, WillMessage};
 
@@ -25,6 +23,7 @@ use super::effects::{Effects, Environment};
 use super::held::Holds;
 use super::history::guard_alarms;
 use super::mail::mailbox_full;
+use super::marks::MarkingWrite;
 use super::messages::{Message, TELEMETRY};
 use super::orchestrator::{Orchestrator, forget_twin};
 use super::readings::Readings;
@@ -33,6 +32,7 @@ use super::site_record::{BeforeWrite, RecordEntries};
 use super::templates;
 use super::tenures::LaterDepartures;
 use super::turn::Turn;
+use super::write_checks::{WriteChecks, is_deletion, may_write_tags, writer_of};
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
 use crate::definitions::{Definitions, Rule, Selection};
@@ -189,8 +189,10 @@ impl TwinAutomation {
         let cause = self.cause_of(&command, hooked.twin());
         let outbox = matches!(command, TwinCommand::Attach { .. }).then(|| hooked.twin().outbox());
         let holds = Holds::before(&mut command, hooked.twin(), &self.definitions, &self.agenda);
+        let marking = MarkingWrite::of(&command, hooked.twin(), &self.definitions);
 
-        let template_failure = self.run_with_templates(hooked, command, environment).err();
+        let checks = WriteChecks { definitions: &self.definitions, agenda: &self.agenda, environment };
+        let template_failure = checks.run(hooked, command).err();
         holds.record_released(hooked.changed_properties_mut());
         if !has_effect(hooked) {
             return CommandOutcome::default();
@@ -204,7 +206,7 @@ impl TwinAutomation {
 
         let has_alarm = hooked.step().changed.contains(RowKind::Alarms) || template_failure.is_some();
         let is_for_record = !entries.is_empty() || screening.is_late;
-        if !has_alarm && !is_for_record && cause.declared.is_none() && self.is_idle() {
+        if !has_alarm && !is_for_record && cause.declared.is_none() && marking.former.is_empty() && self.is_idle() {
             return CommandOutcome::default();
         }
         let site = site.clone();
@@ -217,6 +219,7 @@ impl TwinAutomation {
 
         let Self { definitions, selection, agenda, in_tenure_at, .. } = self;
         let mut parts = Orchestrator::new(hooked, definitions, selection, agenda, environment, site, *in_tenure_at);
+        parts.marks.write = marking;
         parts.late_readings.store_recoveries(&mut parts.turn, screening.recoveries);
         entries.add_to(&mut parts.turn, &mut parts.readings);
         parts.rules.restore_holds(&mut parts.turn, &holds);
@@ -237,7 +240,7 @@ impl TwinAutomation {
     fn before_write(&mut self, command: &TwinCommand, twin: &Twin) -> BeforeWrite {
         let exists = self.select(twin).is_some();
         let rules = exists.then(|| RulesBefore::of(&self.definitions, &self.selection, twin));
-        BeforeWrite { twin: twin.clone(), rules, author: author_of(command).cloned() }
+        BeforeWrite { twin: twin.clone(), rules, author: writer_of(command).map(|writer| writer.author.clone()) }
     }
 
     /// Marks a report as history (a late reading) if it must not change the twin's properties.
@@ -261,10 +264,10 @@ impl TwinAutomation {
 
     /// Returns true if no definition selects the twin and its agenda is empty.
     fn is_idle(&self) -> bool {
-        let Selection { rules, series, sinks, behaviour, messages } = &self.selection;
+        let Selection { rules, series, sinks, behaviour, messages, limits } = &self.selection;
         let is_unselected =
             rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none() && messages.is_none();
-        is_unselected && self.agenda.is_empty()
+        is_unselected && limits.is_empty() && self.agenda.is_empty()
     }
 
     /// Records a twin's deletion, and drops its agenda.
@@ -419,55 +422,6 @@ impl TwinAutomation {
         let message = is_mapped.then(|| Message::of(command)).flatten().map(Box::new);
         Cause { report, history, message, provenance, evidence_age_ms, declared, is_large: command.is_large_event() }
     }
-
-    /// Runs a command. If the command creates the twin, also applies the values of the twin's templates. An error means
-    /// that a device created its twin without those values.
-    fn run_with_templates(
-        &self,
-        hooked: &mut HookedTurn<'_>,
-        mut command: TwinCommand,
-        environment: &dyn Environment,
-    ) -> Result<(), Refusal> {
-        let may_create = !self.definitions.templates.is_empty() && !hooked.twin().exists();
-        let is_of_device = may_create && templates::is_of_device(&command);
-        let own = may_create.then(|| templates::complete_command(&self.definitions, hooked.twin().id(), &mut command));
-        self.run(hooked, command, own.flatten().map(Box::new).as_deref(), environment);
-        if is_of_device { templates::complete_twin(&self.definitions, hooked) } else { Ok(()) }
-    }
-
-    /// Runs a command, subject to the filters and the permission checks on tags. If templates added values to the
-    /// command, `own` is the new twin with only the tags that the caller gave.
-    fn run(
-        &self,
-        hooked: &mut HookedTurn<'_>,
-        command: TwinCommand,
-        own: Option<&Twin>,
-        environment: &dyn Environment,
-    ) {
-        let is_site_limited = hooked.is_site_limited();
-        // Deletions by a site-limited caller are checked too. Otherwise the caller could delete a twin, and recreate it
-        // without the tags that a filter selects by.
-        let is_checked = || is_filtered(&command) || is_site_limited && is_deletion(&command);
-        let guards_tags = !self.definitions.templates.is_empty()
-            && may_write_tags(&command)
-            && author_of(&command).is_none_or(|author| !author.may_operate);
-        if self.definitions.filters.is_empty() && !guards_tags || !is_checked() {
-            return hooked.run(command, None);
-        }
-
-        let check: WriteCheck<'_> = &|before, after| {
-            if guards_tags {
-                self.definitions.check_operator_tags(before, after)?;
-            }
-            let of_caller =
-                is_site_limited.then(|| self.definitions.check_tags_of_site_caller(before, own.unwrap_or(after)));
-            of_caller
-                .unwrap_or(Ok(()))
-                .and_then(|()| self.definitions.check_filters(before, after))
-                .inspect_err(|_| environment.filter_refused())
-        };
-        hooked.run(command, Some(check));
-    }
 }
 
 /// Has the command changed a row or published an event?
@@ -475,37 +429,4 @@ fn has_effect(hooked: &HookedTurn<'_>) -> bool {
     let step = hooked.step();
     let is_applied = !matches!(step.answer, Err(_) | Ok(CommandAnswer::Duplicate));
     is_applied && !(step.changed.is_empty() && step.events.is_empty())
-}
-
-fn author_of(command: &TwinCommand) -> Option<&Arc<Author>> {
-    if let TwinCommand::By(authored) = command { Some(&authored.author) } else { None }
-}
-
-fn is_deletion(command: &TwinCommand) -> bool {
-    matches!(command.bare(), TwinCommand::Delete { .. } | TwinCommand::Deregister { .. })
-}
-
-fn may_write_tags(command: &TwinCommand) -> bool {
-    match command.bare() {
-        TwinCommand::Steer { tags, .. } | TwinCommand::SteerBriefly { tags, .. } => tags.is_some(),
-        TwinCommand::FleetStep(step) => {
-            matches!(step.work, FleetChangeAction::Merge { tags: Some(_), .. } | FleetChangeAction::Undo(_))
-        }
-        command => command.may_steer(),
-    }
-}
-
-/// Returns true if filters must check the command, because it may change `tags` or `desired`. A revert is exempt: it
-/// must always be able to restore the old values.
-fn is_filtered(command: &TwinCommand) -> bool {
-    match command.bare() {
-        TwinCommand::FleetStep(step) => !matches!(step.work, FleetChangeAction::Undo(_)),
-        TwinCommand::Once(once) => is_filtered(&once.change),
-        TwinCommand::ChangeBoth { desired, .. } => desired.is_some(),
-        TwinCommand::Put { .. }
-        | TwinCommand::PutBriefly { .. }
-        | TwinCommand::Steer { .. }
-        | TwinCommand::SteerBriefly { .. } => true,
-        _ => false,
-    }
 }

@@ -220,6 +220,8 @@ fn a_listed_device_whose_name_fits_no_template_is_unguarded() {
     let mut case = watched("");
     let template = r#"{"id": "frigde-*", "properties": {"temperature": {"max": 8, "watch": true}}}"#;
     case.fridge.define(DefinitionKind::Template, "fridge", template);
+    assert_eq!(case.maximum(), "unguarded", "the twin remembers its limit");
+    case.fridge.retag(r#"{"title": "Spare"}"#);
     assert_eq!(case.pairs(), []);
 
     case.fridge.retag(r#"{"lastApplied": {"row": true}}"#);
@@ -230,7 +232,7 @@ fn a_listed_device_whose_name_fits_no_template_is_unguarded() {
 }
 
 #[test]
-fn a_removed_row_is_not_a_lapse_until_its_device_is_heard_again() {
+fn a_removed_row_is_watched_only_while_its_readings_arrive() {
     let mut case = Case { link: DeviceLink::Abandoned, ..watched("") };
     assert_eq!(case.maximum(), "unserved");
     case.fridge.retag(r#"{"lastApplied": {"removed": "fridge-2"}}"#);
@@ -239,11 +241,11 @@ fn a_removed_row_is_not_a_lapse_until_its_device_is_heard_again() {
     assert_eq!(case.pairs(), []);
 
     case.link = DeviceLink::Offline;
-    assert_eq!(case.maximum(), "offline");
+    assert_eq!(case.pairs(), []);
 
     case.link = DeviceLink::Served;
-    case.fridge.report(-127);
-    assert_eq!(case.maximum(), "unknown");
+    case.fridge.report(4);
+    assert_ne!(case.pairs(), []);
 }
 
 #[test]

@@ -13,10 +13,11 @@ use twin_automation::{
 use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
 use twin_core::fleet_change::FleetChangedProperty;
-use twin_core::history::Author;
+use twin_core::history::{Author, Writer};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::later_writes::OpenChanges;
+use twin_core::loss::{Consent, LossKind};
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::once::OwnerTime;
@@ -393,12 +394,13 @@ impl Fridge {
             .map(drop)
     }
 
-    /// Merges a patch into `tags`, with the scope `operate`.
+    /// Merges a patch into `tags`, with the scope `operate` and with consent to a loss of coverage.
     pub(crate) fn retag(&mut self, tags: &str) {
         let tags = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(tags)) });
         let command = TwinCommand::Steer { tags, desired: None, precondition: Precondition::None };
         let author = Arc::new(Author { may_operate: true, ..Author::default() });
-        self.turn(command.by(author)).unwrap();
+        let consent = Consent::default().with(LossKind::Coverage);
+        self.turn(command.by(Writer { consent, ..author.into() })).unwrap();
     }
 
     pub(crate) fn desired(&self) -> String {

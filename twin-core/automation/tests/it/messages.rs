@@ -150,7 +150,7 @@ fn the_offset_is_added_to_a_direct_report_but_not_to_a_gateways() {
     fridge.retag(r#"{"lastApplied": {"offset": {"temperature": 0.4}}}"#);
     let sender = connect(&mut fridge, 1);
     let body = StateBody::Report(ops_of_patch(json(r#"{"temperature": 7.7, "battery": 90}"#)));
-    fridge.turn(TwinCommand::State { sender, first: Seq::new(1), last: Seq::new(1), body }).unwrap();
+    fridge.turn(TwinCommand::State { sender: sender.clone(), first: Seq::new(1), last: Seq::new(1), body }).unwrap();
     assert_eq!([fridge.reported("/temperature"), fridge.reported("/battery")], ["8.1", "90"]);
     assert_eq!(fridge.open_alarms(), ["warm"]);
 
@@ -160,6 +160,10 @@ fn the_offset_is_added_to_a_direct_report_but_not_to_a_gateways() {
         .turn(TwinCommand::ChangeBoth { site, may_create: false, desired: None, reported, state_version: None })
         .unwrap();
     assert_eq!(fridge.reported("/temperature"), "4.5");
+
+    let body = StateBody::Report(ops_of_patch(json(r#"{"probe": {"__t": "c", "temperature": 2.1}}"#)));
+    fridge.turn(TwinCommand::State { sender, first: Seq::new(2), last: Seq::new(2), body }).unwrap();
+    assert_eq!(fridge.reported("/probe/temperature"), "2.5");
 
     let mut fridge = Fridge::with_definitions(fridge.set.clone());
     fridge.retag(r#"{"lastApplied": {"offset": {"temperature": 0.4}}}"#);

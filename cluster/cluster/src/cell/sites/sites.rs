@@ -37,6 +37,8 @@ pub struct SiteView {
     pub conflict: ConflictPolicy,
     /// Whether offline gateways, offline devices and box faults raise alarms even without a rule.
     pub has_system_alarms: bool,
+    /// Whether a recovery has lost the site's twins and gateways, and no alarm has reported that yet.
+    pub is_emptied: bool,
     /// Whether the site and its contents are being deleted.
     pub deleting: bool,
     /// How the site's gateways connect to the nodes.
@@ -249,6 +251,7 @@ impl Sites {
             incarnation: row.incarnation,
             conflict: row.conflict,
             has_system_alarms: row.has_system_alarms,
+            is_emptied: row.is_emptied,
             deleting: row.deleting,
             uplink: UplinkView::new(row, &gateways, |pinned| self.cell.uplinks.is_reached_by_fewer(site, pinned)),
             gateways,

@@ -14,6 +14,7 @@
 //!
 //! The new group has a new number, so that old messages cannot be mistaken for new ones.
 
+mod missing_sites;
 mod recovery;
 mod rows;
 mod standing;

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
+use twin_core::loss::{Consent, LossKind};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
@@ -139,8 +140,8 @@ impl RegistryHandle {
     ///
     /// # Errors
     /// [`CellChangeError::NotLost`]: a majority of the cell's voters responds. [`CellChangeError::NoCopy`]: the node
-    /// `from` does not respond, or has no rows of the cell.
-    pub async fn recover_cell(&self, name: &str, from: &str) -> Result<CellView, CellChangeError> {
+    /// `from` does not respond, or has no rows of the cell. Without `consent`, also if that node lacks a site.
+    pub async fn recover_cell(&self, name: &str, from: &str, consent: Consent) -> Result<CellView, CellChangeError> {
         self.node.first_cell().committed_before().await?;
         if name == FIRST_CELL_NAME {
             let message = format!(
@@ -174,6 +175,11 @@ impl RegistryHandle {
                 "node {from:?} is not responding or has no replica of cell {name}: {instead}"
             )));
         };
+
+        let has_begun = row.recovery.is_some_and(|recovery| recovery.from == survivor.replica);
+        if !has_begun && !consent.allows(LossKind::Devices) {
+            self.check_sites_of(survivor, row.cell).await?;
+        }
 
         for hooks in self.node.options.features.iter() {
             (hooks.prepare_cell_recovery)(self.node.first_cell().feature_context()).await?;

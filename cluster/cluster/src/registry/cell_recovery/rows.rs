@@ -99,7 +99,7 @@ impl SurvivingCopy {
                     "site is missing from the replica used to recover its cell (Raft group); the site starts without twins and gateways"
                 );
             }
-            let row = row.unwrap_or_else(|| stub.clone()).recovered(self.into);
+            let row = row.unwrap_or_else(|| SiteRow { is_emptied: true, ..stub.clone() }).recovered(self.into);
             put(RowChange::put(Family::Site, site_family::key(site), encode(&row)))?;
         }
 

@@ -37,6 +37,11 @@ pub enum CellChangeError {
     /// The node that a cell is to be recovered from does not respond, or has no replica of the cell.
     #[error("{0}")]
     NoCopy(String),
+    /// The node that a cell is to be recovered from runs an earlier release.
+    #[error(
+        "node {0} runs an earlier release, and cannot say which sites it lacks; upgrade it, or add the parameter discard=devices"
+    )]
+    OldSurvivor(String),
     /// The registry refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),

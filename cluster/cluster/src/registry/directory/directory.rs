@@ -271,6 +271,7 @@ impl CellDirectory {
         row.enrolment = change.enrolment.unwrap_or(row.enrolment);
         row.conflict = change.conflict.unwrap_or(row.conflict);
         row.has_system_alarms = change.has_system_alarms.unwrap_or(row.has_system_alarms);
+        row.is_emptied &= !change.is_loss_reported;
         if let Some(one) = change.one_uplink {
             row.uplink.set_one(one, self.wall());
         }

@@ -242,6 +242,8 @@ record! {
         pub incarnation: u64 = 0,
         /// Whether offline gateways, offline devices and box faults open alarms automatically, without a rule.
         pub has_system_alarms: bool = true,
+        /// Whether a recovery has lost the site's twins and gateways, and no alarm has reported that yet.
+        pub is_emptied: bool = false,
     }
 }
 
@@ -262,6 +264,7 @@ impl SiteRow {
             claims_from: 0,
             incarnation: epoch_floor,
             has_system_alarms: true,
+            is_emptied: false,
         }
     }
 }

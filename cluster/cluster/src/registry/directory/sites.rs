@@ -45,6 +45,8 @@ pub struct SiteChange {
     pub title: Option<String>,
     /// Whether offline gateways, offline devices and box faults open alarms automatically, without a rule.
     pub has_system_alarms: Option<bool>,
+    /// Whether an alarm has reported that a recovery emptied the site.
+    pub is_loss_reported: bool,
 }
 
 /// The outcome of a change to a site, which was either applied now or replayed.

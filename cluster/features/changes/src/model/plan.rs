@@ -51,6 +51,8 @@ record! {
         pub soak_ms: u64 = 0,
         /// Whether each wave after the first needs a person's approval to start.
         pub needs_approval: bool = false,
+        /// Whether a twin is changed even if its new tags weaken a binding limit.
+        pub discards_coverage: bool = false,
     }
 }
 

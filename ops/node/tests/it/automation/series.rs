@@ -86,7 +86,7 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
     // The deleted twin's blocks are kept for the site report until they expire. Editing the series triggers an expiry
     // pass.
     clock.0.advance(2 * HOUR);
-    store.client.put("series/t", definition("PT30M")).expect(200);
+    store.client.put("series/t?discard=readings", definition("PT30M")).expect(200);
     until(|| stored_blocks(&store), |blocks| *blocks == 0);
     store.world.node.shutdown().await;
 }
@@ -94,10 +94,10 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn blocks_are_deleted_when_older_than_keep_or_with_their_series() {
     let store = with_readings(&Arc::default()).await;
-    store.client.put("series/t", definition("PT30M")).expect(200);
+    store.client.put("series/t?discard=readings", definition("PT30M")).expect(200);
     until(|| stored_blocks(&store), |blocks| *blocks == 1);
     assert_eq!(minima(&store, "?from=1970-01-01"), [3.0, 4.0]);
-    store.client.send("DELETE", "series/t", &[], None).expect(204);
+    store.client.send("DELETE", "series/t?discard=readings", &[], None).expect(204);
     until(|| stored_blocks(&store), |blocks| *blocks == 0);
     store.world.node.shutdown().await;
 }
@@ -122,7 +122,7 @@ async fn restored_series_keeps_its_points_although_the_backup_is_older_than_keep
     assert_eq!(until(points, Option::is_some), Some(4));
     // The edit triggers an expiry pass, in which only the older block expires. The point recorded before `keep` was set
     // is hidden immediately.
-    client.put("series/t", definition("PT30M")).expect(200);
+    client.put("series/t?discard=readings", definition("PT30M")).expect(200);
     assert_eq!(until(points, |points| *points < Some(3)), Some(2));
     node.shutdown().await;
 }

@@ -150,7 +150,7 @@ async fn the_record_judges_each_reading_by_the_templates_limit_of_its_time() {
     let fridge = admin.get("sites/store/reports/temperature").expect(200).json()["devices"][0].take();
     let limits: Vec<_> = fridge["limits"].as_array().unwrap().iter().map(|limit| &limit["max"]).collect();
     assert_eq!(json!([fridge["unit"], limits, fridge["outsideMinutes"][89]]), json!(["°C", [5.0, 7.0], 20]));
-    admin.delete("templates/fridge").expect(204);
+    admin.delete("templates/fridge?discard=coverage").expect(204);
     assert!(admin.get("sites/store/reports/temperature?format=csv").text().contains(",minutes,,20\r\n"));
     chain.store.world.node.shutdown().await;
 }
@@ -159,7 +159,8 @@ async fn the_record_judges_each_reading_by_the_templates_limit_of_its_time() {
 async fn site_report_keeps_past_limits_after_retags_and_template_edits() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
-    let limit = |kind: &str, description: Value| {
+    let limit = |kind: &str, mut description: Value| {
+        description["watch"] = false.into();
         let body = json!({"where": format!("tags.class = '{kind}'"), "properties": {"temperature": description}});
         put(admin, &format!("templates/{kind}"), &body);
     };

@@ -99,7 +99,7 @@ async fn undelivered_step_stops_the_heartbeat_until_a_corrected_role_is_notified
     );
     monitor.take();
 
-    admin.delete("sinks/mail").expect(204);
+    admin.delete("sinks/mail?discard=coverage,queues").expect(204);
     put(
         &admin,
         "roles/manager",

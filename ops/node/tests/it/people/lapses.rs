@@ -193,7 +193,7 @@ async fn rejected_address_leaves_a_twin_unrouted_and_a_lapse_without_recipient_s
     let url = format!("http://{}/", monitor.addr);
     put(&admin, "sinks/beat", &json!({"format": "heartbeat", "url": url}));
     put(&admin, "sinks/desk", &json!({"format": "webhook", "url": url, "where": "site = 'kasel'"}));
-    admin.delete("policies/cold").expect(204);
+    admin.delete("policies/cold?discard=coverage").expect(204);
     pass(&clock, 5);
     pass(&clock, 1);
     await_error(&admin, "beat", "alarm unwatched-unrouted in kassel has no policy or sink");

@@ -4,6 +4,7 @@ mod alarm_links;
 mod delivery;
 mod lapses;
 mod limits;
+mod losses;
 mod notification;
 mod postfix;
 mod record;

@@ -227,7 +227,7 @@ async fn site_closure_silences_only_the_selected_twins_and_expires() {
 async fn a_manager_sets_a_limit_only_within_its_range_and_the_mail_names_it() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
-    let temperature = json!({"maxTag": "limit", "limitRange": [-25, -12]});
+    let temperature = json!({"maxTag": "limit", "limitRange": [-25, -12], "watch": false});
     put(
         admin,
         "templates/ice",

@@ -82,7 +82,7 @@ async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_de
         report["devices"][0]["leftAt"].is_string() && report["devices"][0]["alarms"] == device["alarms"],
         "{report}"
     );
-    answered(|| admin.delete("sites/store?cascade=true"), &[204, 404]);
+    answered(|| admin.delete("sites/store?cascade=true&discard=readings"), &[204, 404]);
     admin.put("sites/store", json!({})).expect(201);
     let report = admin.get("sites/store/reports/t").expect(200).json();
     assert_eq!([&report["devices"], &report["alarms"], &report["mutes"]], [&json!([]); 3]);

@@ -10,7 +10,7 @@ use twin_mqtt::PRODUCT_KEY;
 use super::item::{BulkItem, BulkOperation, TwinSections};
 use crate::RestState;
 use crate::azure::devices::{deregister, gateway_name, policy, update_credentials, with_generated_key};
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
 
@@ -33,7 +33,7 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
                 precondition: Precondition::Absent,
                 credentials,
             };
-            match rest.cluster.call(&device, create.by(author(request)), bytes).await {
+            match rest.cluster.call(&device, create.by(writer(request)), bytes).await {
                 Ok(_) => fields.store_status_reason(rest, &device, "").await,
                 Err(Refusal::PreconditionFailed { .. }) => {
                     let detail = format!("device {device} is already registered");
@@ -51,7 +51,7 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
             let tags = tags.map(|patch| at_root(ChangeKind::Merge(patch)));
             let desired = desired.map(|patch| at_root(ChangeKind::Merge(patch).again()));
             let steer = TwinCommand::SteerBriefly { tags, desired, precondition };
-            rest.cluster.call(&device, steer.by(author(request)), bytes).await?;
+            rest.cluster.call(&device, steer.by(writer(request)), bytes).await?;
             Ok(())
         }
         BulkOperation::Delete(precondition) => deregister(rest, request, &device, &precondition).await,

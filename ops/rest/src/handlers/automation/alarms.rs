@@ -13,7 +13,7 @@ use twin_automation_engine::{AlarmCommand, AlarmQuery, ListedAlarm};
 use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_core::time_text::rfc3339;
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
 use crate::RestState;
@@ -115,6 +115,10 @@ pub(crate) struct AlarmBody<'a> {
     details: &'a Value,
     /// Whether `details` is null because it exceeded 256 bytes.
     details_cut: bool,
+    /// For each property in `details` that was beyond a limit when the alarm opened, that limit. Absent if there is none.
+    #[serde(skip_serializing_if = "Members::is_empty")]
+    #[schema(value_type = std::collections::BTreeMap<String, f64>, required = false)]
+    limits: &'a Members,
     acknowledged: Option<api::AlarmStamp>,
     cleared: Option<api::AlarmStamp>,
     /// Why the alarm ended: `recovered`, `manual`, `edited`, `deselected`, `deleted`, `device-gone`, `superseded`,
@@ -162,6 +166,7 @@ impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
             count: alarm.count,
             details: &alarm.details,
             details_cut: alarm.is_cut,
+            limits: &alarm.limits,
             acknowledged: alarm.acknowledged.as_ref().map(stamp),
             cleared: alarm.cleared.as_ref().map(stamp),
             ending: alarm.ending.map(twin_automation::Ending::name),

@@ -68,6 +68,11 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
     let before = Definitions::compile(&draft)?;
+    let folders = draft.all.iter().filter_map(|stored| {
+        let (collection, _) = COLLECTIONS.into_iter().find(|(_, kind)| *kind == stored.kind)?;
+        Some((format!("{collection}/{}", stored.name), stored.folder.clone()?))
+    });
+    let folders = folders.collect();
     let effects =
         body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"), &mut draft)).transpose()?;
 
@@ -133,9 +138,11 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             sites,
             warnings,
             loses_readings,
-            loses_coverage: preview.is_loss,
-            loses_checked_coverage: Some(preview.is_known_loss),
+            loses_coverage: !preview.losses.is_empty() || preview.unchecked.is_some(),
+            loses_checked_coverage: Some(!preview.losses.is_empty()),
             watch_series,
+            revision: Some(before.revision.max(1)),
+            folders,
         },
     )
 }

@@ -3,30 +3,31 @@
 
 use std::collections::BTreeMap;
 
-use actix_web::http::StatusCode;
 use actix_web::http::header::{ETag, EntityTag};
+use actix_web::http::{Method, StatusCode};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, StoredDefinition};
-use twin_automation_engine::{CellStatus, Destination, PutOutcome};
+use twin_automation_engine::{CellStatus, Destination, EditTerms, PutOutcome};
+use twin_core::availability::clipped;
 use twin_core::ids::DefinitionName;
+use twin_core::loss::LossKind;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
-use twin_health::{CoverageDraft, Health};
 use twin_notification::Notification;
 use twin_people::SignIn;
 use utoipa::ToSchema;
-use utoipa::openapi::RefOr;
-use utoipa::openapi::path::{Operation, ParameterIn};
 
+use super::losses::{Checked, LossCheck, losses_of};
 use super::warnings::warnings;
 use crate::RestState;
 use crate::declaration::{Route, Scope, routes};
-use crate::openapi::description::text_parameter;
+use crate::limits::{EDIT_ATTEMPTS_MAX, FOLDER_NAME_BYTES_MAX};
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::conditional::precondition;
+use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -55,17 +56,16 @@ routes! {
     PUT "/{kinds}/{name}" => put {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
+        parameters: ["folder"],
         traits: [Conditional],
         variants: each_kind,
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
-            description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing. \
-                           An edit or deletion of a template with a watched property needs the query `discard=coverage` if twins would go unwatched.",
+            description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
             request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = DefinitionBody<'_>),
                 (status = 201, description = "Created", body = DefinitionBody<'_>),
-                (status = 409, description = "Twins would go unwatched"),
             ),
         )
     }
@@ -79,7 +79,6 @@ routes! {
             responses(
                 (status = 204, description = "Deleted"),
                 (status = 404, description = "{Kind} not found"),
-                (status = 409, description = "Twins would go unwatched"),
             ),
         )
     }
@@ -94,6 +93,7 @@ routes! {
 
     PUT "/sign-in" => put {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("storing a definition (the request is safe to retry)"),
+        parameters: ["folder"],
         traits: [Conditional],
         openapi(
             tag = "access", operation_id = "putSignIn", summary = "Sets how people sign in",
@@ -120,8 +120,12 @@ routes! {
 fn each_kind(template: Route) -> Vec<Route> {
     let of = |(kind, kinds)| {
         let mut route = template.variant(&[("kind", kind), ("kinds", kinds)]);
-        if kind == "template" && !route.method.is_safe() {
-            route.extensions.push(describe_discard);
+        if let Some((_, kind)) = COLLECTIONS.into_iter().find(|(name, _)| *name == kinds && !route.method.is_safe()) {
+            route.loses = losses_of(kind);
+            // Only a sink's deletion discards its queue.
+            if route.method == Method::PUT {
+                route.loses = route.loses.strip_suffix(&[LossKind::Queues]).unwrap_or(route.loses);
+            }
         }
         route
     };
@@ -135,12 +139,6 @@ fn each_kind(template: Route) -> Vec<Route> {
     .map(of);
     let closed = [("sink", "sinks"), ("role", "roles"), ("policy", "policies")].map(of);
     open.into_iter().chain(closed.map(|route| Route { scope: Scope::Operate, ..route })).collect()
-}
-
-fn describe_discard(operation: &mut Operation) {
-    let what = "`coverage`: proceed even if twins would go unwatched";
-    let discard = text_parameter("discard", ParameterIn::Query, what, (0, 8, "^(coverage)?$"));
-    operation.parameters.get_or_insert_default().push(RefOr::T(discard));
 }
 
 /// The path segment of each kind of definition.
@@ -249,7 +247,16 @@ fn status_in_cell(definition: &StoredDefinition, cell: &CellStatus) -> api::Defi
         oldest_seconds: steps.oldest_ms / 1000,
     });
 
-    api::DefinitionInCell { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue, undelivered }
+    let audit = cell.audit.as_ref().filter(|audit| definition.has_watch() && audit.revision >= definition.revision);
+    let watched_twins = audit.map(|audit| audit.watched_twins.get(&definition.name).copied().unwrap_or(0));
+
+    api::DefinitionInCell {
+        revision: cell.revision,
+        sites_to_sweep: cell.sites_to_sweep,
+        queue,
+        undelivered,
+        watched_twins,
+    }
 }
 
 fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
@@ -323,61 +330,59 @@ pub(super) async fn store(
     })
 }
 
-/// Refuses to edit or delete a template if that would leave twins unwatched, since the template's watch is the only
-/// record that those twins should be watched. `?discard=coverage` skips the check.
-async fn check_loss(
+/// Checks an edit for losses, and commits it. Without a `body`, the edit is a deletion. Returns the check, the result of
+/// `commit`, and the check's warnings.
+async fn edit<'a, T>(
     request: &HttpRequest,
-    rest: &RestState,
-    (kind, name): (DefinitionKind, &DefinitionName),
+    rest: &'a RestState,
     body: Option<&Value>,
-) -> Result<(), HttpProblem> {
-    if kind != DefinitionKind::Template {
-        return Ok(());
-    }
-    if QueryParameters::of(request)?.choice("discard", &[("coverage", ())])?.is_some() {
-        return Ok(());
-    }
+    commit: impl AsyncFn(EditTerms) -> Result<T, HttpProblem>,
+) -> Result<(LossCheck<'a>, T, Vec<String>), HttpProblem> {
+    let (kind, name) = kind_and_name(request)?;
+    let folder = QueryParameters::of(request)?.get("folder").map(|folder| clipped(folder, FOLDER_NAME_BYTES_MAX));
+    let discards_coverage = consent(request).allows(LossKind::Coverage);
+    let terms = EditTerms { precondition: precondition(request)?, checked_at: None, discards_coverage, folder };
 
-    let stored = rest.cluster.automation().of_all_sites()?.definitions().await?;
-    let old = stored.get(kind, name);
-    if old.map(|old| &old.body) == body || !stored.all.iter().any(StoredDefinition::has_watch) {
-        return Ok(());
-    }
+    let mut attempts = 0;
+    loop {
+        let check = LossCheck::begin(rest, request).await?;
+        let mut draft = check.stored.clone();
+        match body {
+            None if draft.get(kind, &name).is_none() => return Err(not_found(kind, &name)),
+            _ if losses_of(kind).is_empty() => {}
+            Some(body) => {
+                drop(Box::pin(store(rest, (kind, &name), body.clone(), Destination::Draft(&mut draft))).await?);
+            }
+            None => draft.check_removal(kind, &name).map(|()| _ = draft.remove(kind, &name))?,
+        }
+        terms.check(&check.stored, kind, &name)?;
+        let Checked { revision, warnings } = Box::pin(check.edit((kind, &name), draft)).await?;
 
-    let mut draft = stored.clone();
-    match body {
-        Some(body) => drop(Box::pin(store(rest, (kind, name), body.clone(), Destination::Draft(&mut draft))).await?),
-        None => drop(draft.remove(kind, name)),
+        attempts += 1;
+        match Box::pin(commit(EditTerms { checked_at: revision, ..terms.clone() })).await {
+            // Another edit has come between the check and the commit.
+            Err(problem) if problem.code() == "busy" && revision.is_some() && attempts < EDIT_ATTEMPTS_MAX => {}
+            result => return Ok((check, result?, warnings)),
+        }
     }
-    let mut versions = old.into_iter().chain(draft.get(kind, name));
-    if !versions.any(|own| stored.all.iter().any(|other| own.bears_on_watch_of(other))) {
-        return Ok(());
-    }
-
-    let draft = CoverageDraft { definitions: draft, ..CoverageDraft::default() };
-    let preview = Box::pin(rest.cluster.cell()?.feature::<Health>().preview(draft)).await?;
-    if !preview.is_loss {
-        return Ok(());
-    }
-    let detail = format!("{}; to allow that, add the parameter discard=coverage", preview.warnings.join("; "));
-    Err(HttpProblem::new(StatusCode::CONFLICT, "loses-coverage", detail))
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
-    let precondition = precondition(&request)?;
     let body = read_definition(&request, payload).await?;
-    let automation = rest.cluster.automation().of_all_sites()?;
-    check_loss(&request, &rest, (kind, &name), Some(&body)).await?;
-    let before = automation.definitions().await?;
-    let outcome = store(&rest, (kind, &name), body, Destination::Registry(precondition)).await?;
-    if let Some(former) = before.get(kind, &name).filter(|former| former.revision != outcome.definition.revision) {
+    let commit = async |terms| store(&rest, (kind, &name), body.clone(), Destination::Registry(terms)).await;
+    let (check, outcome, mut effects) = Box::pin(edit(&request, &rest, Some(&body), commit)).await?;
+    if let Some(former) = check.stored.get(kind, &name).filter(|former| former.revision != outcome.definition.revision)
+    {
         audit_former(&request, &former.body);
     }
 
     // Ignore failures of the next two calls: the definition is already stored, and the caller must receive its secret.
-    let cells = automation.status().await.unwrap_or_default();
-    let warnings = warnings(&rest, &outcome.definition, &[]).await.unwrap_or_default();
+    let cells = rest.cluster.automation().of_all_sites()?.status().await.unwrap_or_default();
+    let mut warnings = warnings(&rest, &outcome.definition, &[]).await.unwrap_or_default();
+    effects.retain(|effect| !warnings.iter().any(|known| effect.ends_with(known)));
+    warnings.extend(effects);
+
     let body = DefinitionBody {
         secret: outcome.new_secret.as_deref(),
         warnings,
@@ -385,20 +390,19 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     };
     let to = body.endpoint.map_or_default(|endpoint| format!(", to {endpoint}"));
     audit_detail(&request, format!("revision {}{to}", body.revision));
-    Ok(body.respond(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }))
+    Ok(check.continue_plan(body.respond(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK })))
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
-    let precondition = precondition(&request)?;
     bodiless(payload, "deleting a definition").await?;
-    check_loss(&request, &rest, (kind, &name), None).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
-    let before = automation.definitions().await?;
-    if !automation.remove(kind, &name, precondition).await? {
+    let commit = async |terms| Ok(automation.remove(kind, &name, terms).await?);
+    let (check, existed, _) = Box::pin(edit(&request, &rest, None, commit)).await?;
+    if !existed {
         return Err(not_found(kind, &name));
     }
 
-    before.get(kind, &name).into_iter().for_each(|former| audit_former(&request, &former.body));
-    Ok(HttpResponse::NoContent().finish())
+    check.stored.get(kind, &name).into_iter().for_each(|former| audit_former(&request, &former.body));
+    Ok(check.continue_plan(HttpResponse::NoContent().finish()))
 }

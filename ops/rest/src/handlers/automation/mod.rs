@@ -9,6 +9,7 @@ mod config_test;
 mod coverage;
 pub(crate) mod definitions;
 pub(crate) mod edits;
+pub(crate) mod losses;
 mod mutes;
 mod readings;
 pub(crate) mod reminders;

@@ -4,8 +4,9 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::changes as api;
-use twin_changes::{ChangeError, ChangeView};
+use twin_changes::{ChangeError, ChangeTargets, ChangeView};
 use twin_core::ids::ChangeId;
+use twin_core::loss::LossKind;
 
 use super::plan;
 use super::view::{brief_body, change_body, prefetch_body, with_counts};
@@ -13,6 +14,7 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::CHANGE_WAVES_MAX;
 use crate::request::body::bodiless;
+use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -34,6 +36,7 @@ routes! {
     POST "/changes" => post {
         scope: Steer, cell: First, site_tokens: Refused,
         idempotency: Refused("starting a change (the change's id makes retries safe)"),
+        loses: [Coverage],
         openapi(
             tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
             description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
@@ -165,7 +168,13 @@ async fn list(_: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, Htt
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (id, plan) = plan::read(read_body(&request, payload).await?)?;
+    let (id, mut plan) = plan::read(read_body(&request, payload).await?)?;
+    let may_write_tags = plan.tags.is_some() || plan.targets == ChangeTargets::List;
+    plan.options.discards_coverage = may_write_tags && consent(&request).allows(LossKind::Coverage);
+    if plan.options.discards_coverage && !rest.cluster.registry()?.has_newest_version()? {
+        return Err(HttpProblem::nodes_too_old("a change can accept a loss only once all nodes are upgraded"));
+    }
+
     audit_detail(&request, format!("change {id}"));
     let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;

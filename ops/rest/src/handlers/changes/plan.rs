@@ -72,6 +72,7 @@ pub(super) fn read(given: api::ChangeInput<Value>) -> Result<(ChangeId, ChangePl
         failed_if: condition("failedIf", given.failed_if)?,
         soak_ms: duration_ms("soak", given.soak)?.unwrap_or(0),
         needs_approval: given.approve == Some(true),
+        discards_coverage: false,
     };
     if options.has_gates() && waves.len() < 2 {
         let detail = "`soak` and `approve` hold a change between its waves, so they need at least two waves";

@@ -46,7 +46,7 @@ pub(crate) struct PreviewBody<'a> {
     waves: Vec<api::ChangeWaveSize>,
     /// Number of selected twins that already have the values that the change would set.
     unchanged: u64,
-    /// Number of twins for which a filter or a document rule would refuse the patch.
+    /// Number of twins for which a filter or a document rule would refuse the patch, or which need `discard=coverage`.
     refused: u64,
     /// Up to five of the refused twins, with reasons.
     #[schema(inline)]

@@ -6,10 +6,12 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::cluster as api;
 use twin_cluster::zones::Zone;
 use twin_cluster::{CellChangeError, CellView, ReplicaStanding};
+use twin_core::loss::{Consent, LossKind};
 
 use crate::RestState;
 use crate::declaration::routes;
 use crate::request::body::bodiless;
+use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::cell_name;
@@ -77,6 +79,7 @@ routes! {
     POST "/cells/{name}/recover" => recover {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("recovering a cell (the request is safe to retry)"),
+        loses: [Devices],
         openapi(
             tag = "nodes", operation_id = "recoverCell",
             summary = "Recovers a cell that has lost its majority, from one node's replica",
@@ -87,7 +90,7 @@ routes! {
             responses(
                 (status = 202, description = "The recovery has started", body = api::Cell),
                 (status = 404, description = "Cell not found"),
-                (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
+                (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`), or its replica lacks sites (`loses-devices`)"),
             ),
         )
     }
@@ -158,6 +161,7 @@ impl From<CellChangeError> for HttpProblem {
             CellChangeError::NotEmpty(_) => Self::new(StatusCode::CONFLICT, "cell-not-empty", detail),
             CellChangeError::NotLost(_) => Self::new(StatusCode::CONFLICT, "cell-not-lost", detail),
             CellChangeError::NoCopy(_) => Self::new(StatusCode::CONFLICT, "no-copy", detail),
+            CellChangeError::OldSurvivor(_) => Self::nodes_too_old(detail),
             CellChangeError::Refused(refusal) => refusal.into(),
         }
     }
@@ -172,7 +176,9 @@ async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let api::CellRecovery { from } = read_body(&request, payload).await?;
     audit_detail(&request, format!("from node {from}"));
-    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, &from).await?;
+    let consent =
+        if rest.cluster.checks_losses() { consent(&request) } else { Consent::default().with(LossKind::Devices) };
+    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, &from, consent).await?;
     json(StatusCode::ACCEPTED, &cell_body(cell))
 }
 

@@ -20,9 +20,11 @@ use super::bodies::{site_body, site_copy_body};
 use super::place::{apply_placement, place};
 use crate::RestState;
 use crate::declaration::routes;
+use crate::handlers::automation::losses::{LossCheck, check_site_deletion};
 use crate::limits::{
     COPY_CHECK_INTERVAL, FORWARD_RETRY_AFTER, REMOVAL_WAIT, REPLICA_CATCH_UP_TIMEOUT, TITLE_CHARS_MAX,
 };
+use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
@@ -48,6 +50,7 @@ routes! {
 
     PUT "/sites/{id}" => put {
         scope: Operate, cell: NewSite, site_tokens: Refused, idempotency: Keyed(KEYS),
+        loses: [Coverage],
         openapi(
             tag = "sites", operation_id = "putSite",
             summary = "Creates or updates a site",
@@ -56,7 +59,7 @@ routes! {
                 (status = 200, description = "Changed", body = api::Site),
                 (status = 201, description = "Created", body = api::Site),
                 (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
-                (status = 409, description = "The site is being deleted"),
+                (status = 409, description = "The site is being deleted, or its new tags would leave twins unwatched"),
                 (status = 429, description = "The site is moving to another cell (Raft group)"),
             ),
         )
@@ -66,6 +69,7 @@ routes! {
         scope: Operate, cell: Site, site_tokens: Refused,
         // An idempotency key would be deleted with the site, so a retry could delete a later site with the same id.
         idempotency: Refused("deleting a site (a retry gets 404 once the site is deleted)"),
+        loses: [Readings],
         openapi(
             tag = "sites", operation_id = "deleteSite",
             summary = "Deletes a site; with `cascade`, also its twins and gateways",
@@ -78,7 +82,7 @@ routes! {
                 (status = 202, description = "The site is being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
                 (status = 204, description = "The site is deleted, with its twins and gateways"),
                 (status = 404, description = "Site not found"),
-                (status = 409, description = "The site has twins or gateways (`site-not-empty`), or is the default site (`site-needed`)"),
+                (status = 409, description = "The site has twins or gateways (`site-not-empty`) or a record (`loses-readings`), or is the default site (`site-needed`)"),
             ),
         )
     }
@@ -145,7 +149,15 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     // While a site is moving, only its placement can be changed. So skip writing the settings if `place` is the
     // request's only member.
     let before = rest.cluster.site(&id).await.ok();
-    let change = SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms };
+    let tags = before.as_ref().and(profile.clone()).and_then(|profile| profile.into_members().remove("tags"));
+    let is_checked = tags.is_some() || consent(&request).checked_at.is_some();
+    let check = if is_checked { Some(LossCheck::begin(&rest, &request).await?) } else { None };
+    if let Some((check, tags)) = check.as_ref().zip(tags.as_ref().and_then(|tags| tags.as_object())) {
+        Box::pin(check.site_tags(&id, tags)).await?;
+    }
+
+    let change =
+        SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms, is_loss_reported: false };
     let has_settings = change != SiteChange::default() || profile.is_some();
     let only_moves = once.is_none() && !has_settings && place.is_some() && before.is_some();
     let before = before.map(|site| described(&rest, site)).transpose()?;
@@ -178,7 +190,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     if once.is_some() {
         tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
     }
-    Ok(response)
+    Ok(check.iter().fold(response, |response, check| check.continue_plan(response)))
 }
 
 /// Returns the site settings whose former values the audit log records when they change.
@@ -284,6 +296,9 @@ async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
     let query = QueryParameters::of(&request)?;
     let id = site_id(&request)?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
+    if rest.cluster.site(&id).await.is_ok_and(|site| !site.deleting && site.id != SiteId::default_site()) {
+        check_site_deletion(&rest, &request, &id)?;
+    }
     let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await
 }

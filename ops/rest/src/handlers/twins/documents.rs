@@ -25,7 +25,7 @@ use crate::RestState;
 use crate::all_cells::PARTIAL;
 use crate::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::declaration::routes;
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::openapi::idempotency::TWIN_KEYS;
 use crate::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
@@ -76,6 +76,7 @@ routes! {
     PUT "/twins/{id}" => put {
         scope: Steer, cell: NewTwin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
         traits: [Conditional],
+        loses: [Coverage],
         extend: describe_wait,
         openapi(
             tag = "twins", operation_id = "putTwin",
@@ -94,6 +95,7 @@ routes! {
     PATCH "/twins/{id}" => patch {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
         traits: [Conditional],
+        loses: [Coverage],
         extend: describe_wait,
         openapi(
             tag = "twins", operation_id = "patchTwin",
@@ -309,6 +311,6 @@ pub(crate) async fn patch_with(
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
-    rest.cluster.call(&twin, TwinCommand::Delete { precondition }.by(author(&request)), REQUEST_BYTES).await?;
+    rest.cluster.call(&twin, TwinCommand::Delete { precondition }.by(writer(&request)), REQUEST_BYTES).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -9,7 +9,7 @@ use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::twins as api;
 
-use twin_core::history::{Author, HistoryEntry, SectionDiff};
+use twin_core::history::{Author, HistoryEntry, SectionDiff, Writer};
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use twin_transports::auth::hex;
@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::declaration::routes;
+use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -121,9 +122,10 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
     }
 }
 
-/// The author of the changes that a request makes.
-pub(crate) fn author(request: &HttpRequest) -> Arc<Author> {
-    request.extensions().get::<Arc<Author>>().cloned().unwrap_or_default()
+/// The caller of the changes that a request makes.
+pub(crate) fn writer(request: &HttpRequest) -> Writer {
+    let author = request.extensions().get::<Arc<Author>>().cloned().unwrap_or_default();
+    Writer { author, consent: consent(request), predecessor: None }
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -45,6 +45,7 @@ routes! {
     PUT "/twins/{id}/{section}" => put {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
         traits: [Conditional],
+        loses: [Coverage],
         extend: describe_wait,
         variants: writable_sections,
         openapi(
@@ -62,6 +63,7 @@ routes! {
     PATCH "/twins/{id}/{section}" => patch {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
         traits: [Conditional],
+        loses: [Coverage],
         extend: describe_wait,
         variants: writable_sections,
         openapi(
@@ -79,6 +81,7 @@ routes! {
     DELETE "/twins/{id}/{section}" => delete {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
         traits: [Conditional],
+        loses: [Coverage],
         extend: describe_wait,
         variants: writable_sections,
         openapi(
@@ -98,7 +101,7 @@ fn readable_sections(template: Route) -> Vec<Route> {
 }
 
 fn writable_sections(template: Route) -> Vec<Route> {
-    ["tags", "desired"].map(|section| of_section(&template, section)).concat()
+    [of_section(&template, "tags"), of_section(&Route { loses: &[], ..template.clone() }, "desired")].concat()
 }
 
 /// Expands a route template into two routes: one for the whole section, and one for a property in it.

@@ -8,7 +8,7 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 
 use super::documents::document_of;
-use super::history::author;
+use super::history::writer;
 use super::wait::WaitRequest;
 use crate::RestState;
 use crate::limits::REQUEST_BYTES;
@@ -68,7 +68,7 @@ pub(crate) async fn steer(
     body_bytes: usize,
     how: WriteOptions,
 ) -> Result<HttpResponse, HttpProblem> {
-    let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request));
+    let change = once(how.change(rest, twin, change).await?, how.key).by(writer(&how.request));
     // Subscribe to the twin before the write, so that no later commit is missed, and so that nothing is written if the
     // limit of waiting requests is reached.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;

@@ -17,7 +17,7 @@ use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
 
-use super::history::author;
+use super::history::writer;
 use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::REQUEST_BYTES;
@@ -31,6 +31,7 @@ use crate::routing::guard::audit_detail;
 routes! {
     POST "/twins:transact" => post {
         scope: Steer, cell: TwinsInBody, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        loses: [Coverage],
         openapi(
             tag = "twins", operation_id = "transact",
             summary = "Patches up to 32 twins of one site atomically",
@@ -56,7 +57,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let ids: Vec<String> = patches.keys().map(TwinId::to_string).collect();
     audit_detail(&request, format!("twins {}", ids.join(" ")));
 
-    let author = author(&request);
+    let writer = writer(&request);
     let has_key = key.is_some();
     // The twin with the lowest id stores the idempotency key.
     let commands = patches.into_iter().map(|(twin, change)| {
@@ -66,7 +67,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             }
             None => change,
         };
-        (twin, change.by(author.clone()))
+        (twin, change.by(writer.clone()))
     });
     let outcome = Box::pin(rest.cluster.transact(commands.collect(), REQUEST_BYTES + body.bytes)).await?;
     let (answers, is_replayed) = match outcome {

@@ -11,6 +11,7 @@ use twin_automation_engine::{
     Report, ReportRequest, SavedReminder,
 };
 use twin_cluster::UnknownDevice;
+use twin_core::history::MarkedLimit;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -178,6 +179,10 @@ impl AutomationAccess<'_> {
             return Ok(Some(site));
         }
         self.access.limit_of(twin).await
+    }
+
+    pub(crate) async fn marked_limits(&self, twin: &TwinId) -> Result<Vec<MarkedLimit>, Refusal> {
+        self.automation.marked_limits(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 
     pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {

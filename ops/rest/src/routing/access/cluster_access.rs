@@ -66,6 +66,11 @@ impl ClusterAccess {
         Self { cell, reach: SiteReach::All }
     }
 
+    /// False only in simulations that test the twins' marks alone.
+    pub(crate) fn checks_losses(&self) -> bool {
+        !self.cell.feature_context().settings::<twin_automation_engine::AutomationSettings>().skips_loss_checks
+    }
+
     /// Returns a copy that is restricted to the sites in `reach`. Twins of other sites then appear not to exist.
     pub(in crate::routing) fn limited_to(&self, reach: SiteReach) -> Self {
         Self { cell: self.cell.clone(), reach }

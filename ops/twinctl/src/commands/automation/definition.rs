@@ -8,9 +8,9 @@ use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest
 
 use super::pem_files::with_pem_files;
 use super::{list, report};
-use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand, TemplateArgs};
+use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand};
 use crate::client::{Client, SuccessResponse};
-use crate::commands::{body, config, descriptions, preview};
+use crate::commands::{body, config, descriptions};
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
@@ -22,9 +22,6 @@ struct Collection {
     /// The side effects of a deletion, appended to the message that reports it.
     on_delete: &'static str,
 }
-
-/// The read-only members that `get` adds to a definition. A PUT ignores them, but they must be removed for a preview.
-const READ_ONLY: [&str; 6] = ["name", "revision", "cells", "endpoint", "paused", "warnings"];
 
 const RULE: Collection = Collection {
     kind: DefinitionKind::Rule,
@@ -117,10 +114,10 @@ pub(in crate::commands) fn filter(
 pub(in crate::commands) fn template(
     client: &Client,
     output: ResultPrinter,
-    TemplateArgs { command, discard }: TemplateArgs,
+    command: DefinitionCommand,
 ) -> Result<(), CommandError> {
     Collection { kind: DefinitionKind::Template, noun: "template", on_delete: "; twins keep their values" }
-        .run_discarding(client, output, command, discard.is_some())
+        .run(client, output, command)
 }
 
 /// Carries out `twinctl role ...`.
@@ -231,45 +228,15 @@ impl Collection {
         self.kind.path().segment(name)
     }
 
-    /// Previews how coverage would change if `body` were stored as a definition or, if `body` is `None`, if the
-    /// definition were deleted. Returns whether the user has confirmed a loss of coverage.
-    fn preview(
-        &self,
-        client: &Client,
-        output: ResultPrinter,
-        name: &str,
-        body: Option<Value>,
-    ) -> Result<bool, CommandError> {
-        let kind = match self.kind {
-            DefinitionKind::Filter => return Ok(false),
-            DefinitionKind::Series => "series".to_owned(),
-            DefinitionKind::Policy => "policies".to_owned(),
-            _ => format!("{}s", self.noun),
-        };
-        let draft = match &body {
-            Some(body) => json!({"definitions": [{"kind": kind, "name": name, "definition": body}], "effects": {}}),
-            None => json!({"effects": {"removedDefinitions": [format!("{kind}/{name}")]}}),
-        };
-        let losses = match (self.kind == DefinitionKind::Template).then(|| config::check_template(client, name, body)) {
-            // Ignore a refusal here: the coverage preview below reports an unavailable cell.
-            None | Some(Err(CommandError::Refused(_))) => Vec::new(),
-            Some(checked) => checked?,
-        };
-        preview::check(client, output, draft, losses)
+    /// Sends an edit or a deletion, which the node checks for losses.
+    fn edit(&self, client: &Client, request: Request) -> Result<SuccessResponse, CommandError> {
+        if self.kind != DefinitionKind::Filter {
+            config::require_checks(client)?;
+        }
+        client.ask(request.wait_longer(QUERY_TIMEOUT))
     }
 
     fn run(&self, client: &Client, output: ResultPrinter, command: DefinitionCommand) -> Result<(), CommandError> {
-        self.run_discarding(client, output, command, false)
-    }
-
-    /// Runs a definition command. If `discards` is true, a template edit is allowed to leave twins unwatched.
-    fn run_discarding(
-        &self,
-        client: &Client,
-        output: ResultPrinter,
-        command: DefinitionCommand,
-        discards: bool,
-    ) -> Result<(), CommandError> {
         let noun = self.noun;
         match command {
             DefinitionCommand::List if self.kind == DefinitionKind::Sink => {
@@ -286,14 +253,8 @@ impl Collection {
             ),
             DefinitionCommand::Get { name } => output.document(&client.get(self.path(&name)?)?.body),
             DefinitionCommand::Put { name, body } => {
-                let path = self.path(&name)?;
-                let body = body::read(&body)?;
-                let mut is_agreed = discards;
-                if let Ok(Value::Object(mut members)) = serde_json::from_str(&body) {
-                    members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
-                    is_agreed |= self.preview(client, output, &name, Some(members.into()))?;
-                }
-                let response = edit(client, path, is_agreed, |path| Request::new(Method::PUT, path).json(&body))?;
+                let request = Request::new(Method::PUT, self.path(&name)?).json(body::read(&body)?);
+                let response = self.edit(client, request)?;
 
                 let definition: Definition = response.read()?;
                 print_warnings(&definition);
@@ -319,31 +280,10 @@ impl Collection {
                 report(output, &response.body, &message)
             }
             DefinitionCommand::Delete { name } => {
-                let path = self.path(&name)?;
-                let is_agreed = self.preview(client, output, &name, None)? || discards;
-                edit(client, path, is_agreed, |path| Request::new(Method::DELETE, path))?;
+                self.edit(client, Request::new(Method::DELETE, self.path(&name)?))?;
                 report(output, "", &format!("{noun} {name}: deleted{}", self.on_delete))
             }
         }
-    }
-}
-
-/// Sends an edit of a definition. The node refuses an edit that leaves twins unwatched; if `is_agreed`, the edit is
-/// then retried with `discard=coverage`.
-fn edit(
-    client: &Client,
-    path: ApiPath,
-    is_agreed: bool,
-    request: impl Fn(ApiPath) -> Request,
-) -> Result<SuccessResponse, CommandError> {
-    match client.ask(request(path.clone()).wait_longer(QUERY_TIMEOUT)) {
-        Err(CommandError::Refused(problem)) if problem.is("loses-coverage") && is_agreed => {
-            client.ask(request(path.query("discard", "coverage")))
-        }
-        Err(CommandError::Refused(problem)) if problem.is("loses-coverage") => Err(CommandError::NotApplied(
-            "nothing was changed, because twins could go unwatched: to allow that, add --discard coverage".to_owned(),
-        )),
-        response => response,
     }
 }
 

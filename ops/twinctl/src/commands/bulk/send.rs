@@ -248,7 +248,12 @@ impl<'a> BulkFileSender<'a> {
         let problem: Problem = serde_json::from_slice(result).unwrap_or_default();
         let code = problem.code.clone().unwrap_or_else(|| problem.status.to_string());
         *self.failed.entry(code.clone()).or_default() += 1;
-        self.show(item, result, &format!("{code}: {}", problem.detail.unwrap_or_default()), progress)
+        self.show(
+            item,
+            result,
+            &format!("{code}: {}", crate::failure::with_flags(&problem.detail.unwrap_or_default())),
+            progress,
+        )
     }
 
     /// Reports an item's failure or warning.

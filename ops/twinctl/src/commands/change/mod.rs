@@ -52,17 +52,6 @@ fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result
     if output.json { output::line(&answer.body) } else { output::line(&describe(&change)) }
 }
 
-/// Asks a question on standard error, and fails unless standard input answers yes.
-pub(super) fn confirm(question: &str) -> Result<(), CommandError> {
-    eprint!("{question} [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(CommandError::ChangeStopped { change: "not confirmed: nothing was changed".to_owned() })
-}
-
 /// Formats a count with its noun, such as `1 twin` or `2 twins`.
 pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -60,7 +60,7 @@ pub(super) fn run(
         }
     };
     if asks && !output.yes {
-        super::confirm(question)?;
+        crate::prompt::confirm(question)?;
     }
 
     let answer = client.ask(Request::new(Method::POST, path))?;

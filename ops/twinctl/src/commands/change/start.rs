@@ -11,7 +11,7 @@ use super::view::describe;
 use super::{preview, soak};
 use crate::cli::ChangeStartArgs;
 use crate::client::{Client, SuccessResponse};
-use crate::commands::{body, limit_ranges};
+use crate::commands::body;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
@@ -89,16 +89,11 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     if (default_soak_s.is_some() || request.soak.is_some()) && start.next.or(start.halt).is_none() && !start.approve {
         eprintln!("warning: without --next or --halt, the next wave starts after the soak time even if devices fail");
     }
-    if let Some((condition, tags)) = request.r#where.as_deref().zip(request.tags.as_deref()) {
-        let warnings = limit_ranges::of_change(client, condition, tags.get());
-        let asks = !(warnings.is_empty() || start.dry_run || start.confirm) && output.may_ask();
-        crate::commands::preview::warn(&warnings, asks)?;
-    }
 
     if start.dry_run {
         return Ok(());
     } else if start.confirm && !output.yes {
-        super::confirm(&format!("Start change {}?", printable(&start.id)))?;
+        crate::prompt::confirm(&format!("Start change {}?", printable(&start.id)))?;
     }
 
     let answer = send(client, request, default_soak_s)?;

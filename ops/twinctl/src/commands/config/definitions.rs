@@ -1,5 +1,7 @@
 //! Plans the steps that create, update and delete a folder's definitions.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use twin_api::automation::{ConfigTest, TestedItem};
 use twin_client::{ApiPath, Method, Request};
@@ -14,12 +16,6 @@ use crate::failure::CommandError;
 
 fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
     Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
-}
-
-/// Returns the API path that edits or deletes a definition. A template's path includes `discard=coverage`, since the
-/// whole plan has been checked for a loss of coverage.
-fn edit_path(kind: Kind, name: &str) -> Result<ApiPath, CommandError> {
-    Ok(path(kind, name)?.query_if("discard", (kind.0 == "template").then_some("coverage")))
 }
 
 /// Adds the steps that create and update definitions to a plan. Returns each definition, paired with its JSON item for
@@ -58,7 +54,7 @@ pub(super) fn puts<'a>(
             plan.kept.extend(kept.map(|member| {
                 format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
             }));
-            plan.steps.extend(put(definition, tested, folder.converge.is_some())?);
+            plan.steps.extend(put(definition, tested, folder)?);
         }
     }
     Ok(items)
@@ -69,7 +65,7 @@ pub(super) fn problem_of(definition: &FolderDefinition, tested: &TestedItem) -> 
     Some((definition.place(tested.pointer.as_deref().unwrap_or("")), format!("{}: {why}", definition.title())))
 }
 
-fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Result<Option<Step>, CommandError> {
+fn put(definition: &FolderDefinition, tested: TestedItem, folder: &Folder) -> Result<Option<Step>, CommandError> {
     let TestedItem { mut before, mut after, changes_secrets, .. } = tested;
     for body in [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut) {
         body.remove("previous");
@@ -82,19 +78,20 @@ fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Re
 
     let has_new_values =
         !before.is_null() && ["tags", "desired"].iter().any(|section| before[section] != after[section]);
-    if definition.kind.0 == "template" && has_new_values && !converges {
+    if definition.kind.0 == "template" && has_new_values && folder.converge.is_none() {
         details.push(format!(
             "existing twins stay as they are; see `twinctl change start ID --template {} --dry-run`",
             definition.name
         ));
     }
 
+    let path = path(definition.kind, &definition.name)?.query("folder", &folder.name);
     Ok(Some(Step {
         action: if before.is_null() { Action::Create } else { Action::Update },
         subject: definition.title(),
         details,
         discards: discarded_by_edit(definition.kind, &before, &after),
-        request: Some(Request::new(Method::PUT, edit_path(definition.kind, &definition.name)?).json(&definition.body)),
+        request: Some(Request::new(Method::PUT, path).json(&definition.body)),
     }))
 }
 
@@ -108,6 +105,25 @@ fn discarded_by_edit((noun, _): Kind, before: &Value, after: &Value) -> Option<D
         "behaviour" if differs(&["where", "run"]) => Some(Discard::State),
         _ => None,
     }
+}
+
+/// Returns a problem for each definition that this folder has applied and no longer has. `owners` maps each stored
+/// definition to the folder that wrote it last.
+pub(super) fn leftovers(folder: &Folder, owners: &BTreeMap<String, String>, watch_series: &[String]) -> Problems {
+    let leftover = |(definition, _): (&String, &String)| {
+        let (collection, name) = definition.split_once('/')?;
+        let (noun, _) = KINDS.into_iter().find(|(_, own)| *own == collection)?;
+        let is_listed = |one: &FolderDefinition| one.kind.1 == collection && (one.name == name || noun == "sign-in");
+        let is_kept =
+            folder.definitions.iter().any(is_listed) || noun == "series" && watch_series.iter().any(|own| own == name);
+
+        let why = format!(
+            "{noun} {name} was removed from the folder, and is still in effect: add --prune to delete it, or put it again \
+             by hand to keep it"
+        );
+        (!is_kept).then(|| (Place(folder.name.clone().into(), 0), why))
+    };
+    owners.iter().filter(|(_, owner)| **owner == folder.name).filter_map(leftover).collect()
 }
 
 /// Returns the steps that delete the definitions missing from the folder. A policy is deleted before its roles and
@@ -141,7 +157,7 @@ pub(super) fn deletions(
                     "sink" => Some(Discard::Queues),
                     _ => None,
                 },
-                request: Some(Request::new(Method::DELETE, edit_path(kind, name)?)),
+                request: Some(Request::new(Method::DELETE, path(kind, name)?)),
             });
         }
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use twin_automation::{APPLIED_TAG, InitialValues};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::value::{Members, Value};
-use twin_price_list::{CellValue, ColumnType, ListProblem, Table, is_named};
+use twin_price_list::{CellValue, ColumnType, ListField, ListProblem, Table, is_named};
 
 use super::folder::{Folder, Place, Problems, located};
 use super::names::Names;
@@ -29,6 +29,8 @@ struct Column {
     field: Field,
     /// The column's name, such as `tags.limit`.
     name: String,
+    /// The property, if the column sets one and its header states no type.
+    untyped: Option<ListField>,
 }
 
 /// A listed device.
@@ -113,7 +115,11 @@ fn column(header: &str, names: &Names, folder: &Folder) -> Result<(Column, Optio
             ));
         }
     };
-    Ok((Column { field, name }, known))
+
+    let path = twin_core::path::Path::from_keys(name.split('.').skip(1));
+    let is_untyped = matches!(field, Field::Tag | Field::Desired) && given.is_none();
+    let untyped = is_untyped.then_some(ListField { is_tag: field == Field::Tag, path });
+    Ok((Column { field, name, untyped }, known))
 }
 
 /// Adds the valid rows to a folder whose definitions have been read. Returns an error only if a whole column is
@@ -140,6 +146,13 @@ pub(super) fn read(
         }
 
         folder.warn(&Place(file.to_owned(), table.line(0)), names.check_name(&new.name));
+        let known = match new.untyped.as_ref().filter(|_| matches!(known, None | Some(ColumnType::Text))) {
+            Some(field) => {
+                let held = table.held_type(at, field, &folder.listed.held(field))?;
+                held.filter(|held| known.is_none() || matches!(held, ColumnType::Date(_))).or(known)
+            }
+            None => known,
+        };
         let values = table.values(at, known, names.unit(&new.name).unwrap_or_default())?;
         columns.push((Rc::new(new), values));
     }
@@ -158,6 +171,15 @@ pub(super) fn read(
 
         for (column, value) in &row.cells {
             folder.warn(&row.place, value.as_str().and_then(|text| names.check_value(&column.name, text)));
+            if let Some((cell, field)) = value.as_str().zip(column.untyped.as_ref())
+                && let Some(held) = folder.listed.shortened_by(cell, &row.id, field)
+            {
+                let why = format!(
+                    "{field} is {cell}, but the twin has the text {held}, so a spreadsheet may have dropped zeros: format \
+                     the column as text and correct the cell, or end the header in :text"
+                );
+                problems.push((row.place.clone(), why));
+            }
         }
         let place = row.place.clone();
         let first = folder.devices.insert(row.id.clone(), row);

@@ -31,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     PolicyChange::parse(&body).map(|_| pointers).map_err(|refusal| refusal.to_string())
 }
 
-/// Adds the steps that set the sites' editable properties. Returns warnings for store rules that write properties which
+/// Adds the steps that set the sites' editable properties. Returns problems for store rules that write properties which
 /// are not editable.
 pub(super) fn plan(
     client: &Client,

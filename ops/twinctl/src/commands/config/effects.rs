@@ -2,18 +2,21 @@
 //! applied.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 
 use super::definitions::problem_of;
 use super::folder::Problems;
-use super::steps::Plan;
+use super::steps::{Plan, test};
 use super::toml_file::FolderDefinition;
 use crate::client::Client;
-use crate::commands::preview::audit;
 use crate::failure::CommandError;
 use crate::limits::PREVIEW_TAGS_BYTES_MAX;
+
+const SPINNER_TICK: Duration = Duration::from_millis(200);
 
 /// Adds the effects on existing twins to a plan. `items` holds the definitions in step order; the node has already
 /// validated each of them individually.
@@ -28,6 +31,12 @@ pub(super) fn preview(
     request["definitions"] = items.iter().map(|(_, item)| item.clone()).collect();
     let mut planned = planned_tags.iter().peekable();
     let mut after = None;
+
+    // The audit takes seconds for a million twins.
+    let style = ProgressStyle::with_template("{spinner} checking the effects on twins ({elapsed})");
+    let progress = ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
+    progress.enable_steady_tick(SPINNER_TICK);
+
     loop {
         let mut bytes = 0;
         let mut fits = |(id, patch): &(&TwinId, &String)| {
@@ -41,7 +50,7 @@ pub(super) fn preview(
             request["effects"]["twins"] = json!({"tags": tags, "after": after, "through": through});
         }
 
-        match audit(client, request.clone()) {
+        match test(client, request.clone()) {
             Ok(mut tested) => {
                 problems.extend(
                     items.iter().zip(&tested.definitions).filter_map(|((one, _), tested)| problem_of(one, tested)),
@@ -51,10 +60,11 @@ pub(super) fn preview(
                 let is_loss =
                     tested.loses_checked_coverage.filter(|_| plan.is_partial).unwrap_or(tested.loses_coverage);
                 plan.discards_coverage |= is_loss;
+                plan.checked_at = plan.checked_at.or(tested.revision);
             }
             Err(error) => {
                 plan.warnings.push(format!("the twins were not checked for a loss of coverage: {error}"));
-                plan.discards_coverage = true;
+                (plan.discards_coverage, plan.checked_at) = (true, None);
                 return Ok(());
             }
         }

@@ -11,6 +11,7 @@ use twin_price_list::{ListProblem, Table, is_named};
 
 use super::converge::Settings;
 use super::device_table::{self, DeviceRow};
+use super::listed_twins::ListedTwins;
 use super::names::Names;
 use super::new_twins::{future_bodies, stored_bodies};
 use super::site_table::{self, SiteRow};
@@ -42,6 +43,8 @@ pub(super) fn located(file: &Path, problem: ListProblem) -> (Place, String) {
 /// The valid parts of a folder.
 #[derive(Debug, Default)]
 pub(super) struct Folder {
+    /// The last part of the folder's path, which its definitions store.
+    pub(super) name: String,
     /// The definitions, in the order in which they are written to the cluster.
     pub(super) definitions: Vec<FolderDefinition>,
     pub(super) rows: Vec<SiteRow>,
@@ -52,10 +55,12 @@ pub(super) struct Folder {
     pub(super) devices: BTreeMap<TwinId, DeviceRow>,
     /// The hashes of the inputs that determine the twins' values: the tables, the templates and `[converge]`.
     pub(super) hashes: Vec<u8>,
-    /// Warnings about parts of the folder that are valid, but probably have no effect.
+    /// Warnings about probable typos that endanger no limit.
     pub(super) warnings: Problems,
     /// The locations of the tables' totals rows, which are skipped.
     pub(super) totals: Vec<Place>,
+    /// Needed only while the tables are read.
+    pub(super) listed: ListedTwins,
 }
 
 impl Folder {
@@ -66,16 +71,26 @@ impl Folder {
         // Skip names that begin with `.` or `~`, which editors and spreadsheets use for lock files and backups.
         files.retain(|file| !file.file_name().unwrap_or_default().to_string_lossy().starts_with(['.', '~']));
         files.sort();
-        let mut folder = Self::default();
+
+        let name = path.canonicalize().map_err(|error| unusable(&error))?.file_name().map(ToOwned::to_owned);
+        let mut folder = Self { name: name.unwrap_or_default().to_string_lossy().into_owned(), ..Self::default() };
         let mut tables = Vec::new();
+        let extension_of = |file: &Path| file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+        let is_exported = |file: &Path| {
+            let is_table = |other: &&PathBuf| ["csv", "xlsx"].contains(&&*extension_of(other));
+            files.iter().filter(is_table).any(|other| other.file_stem() == file.file_stem())
+        };
         for file in &files {
-            let extension = file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
             let read = || {
                 twin_small_file::read_small_bytes(file, CONFIG_FILE_BYTES_MAX).map_err(|error| (0, error.to_string()))
             };
-            let found = match extension.as_str() {
+            let found = match extension_of(file).as_str() {
                 "toml" => read().and_then(|bytes| toml_file::read(file, &bytes, &mut folder.definitions, problems)),
                 "csv" | "xlsx" => read().map(|bytes| tables.push((file, bytes))),
+                "xls" | "xlsm" | "xlsb" | "ods" | "tsv" if !is_exported(file) => Err((
+                    0,
+                    "this kind of spreadsheet cannot be read: save it as .csv or .xlsx, under the same name".to_owned(),
+                )),
                 "json" | "yaml" | "yml" | "xls" | "xlsm" | "xlsb" | "ods" | "tsv" => {
                     eprintln!("warning: {} is not read: only .toml, .csv and .xlsx files are", file.display());
                     Ok(())
@@ -105,11 +120,16 @@ impl Folder {
         for template in folder.definitions.iter().filter(|one| one.kind.0 == "template") {
             names.check_template(template, &mut folder.warnings);
         }
+        if !tables.is_empty() {
+            folder.listed = ListedTwins::read(client)?;
+        }
         for (file, bytes) in tables {
             folder.hashes.extend(digest(&SHA256, &bytes).as_ref());
             folder.read_tables(file, &bytes, &names, problems);
         }
+        folder.listed = ListedTwins::default();
         device_table::check_former_ids(&folder, problems);
+        problems.extend(folder.warnings.extract_if(.., |(_, why)| names.is_fatal(why)));
 
         if folder.definitions.is_empty() && folder.devices.is_empty() && folder.rows.is_empty() && problems.is_empty() {
             return Err(empty());

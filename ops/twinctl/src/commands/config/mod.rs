@@ -16,6 +16,7 @@ mod editable;
 mod effects;
 mod folder;
 mod hand_edits;
+mod listed_twins;
 mod maps;
 mod names;
 mod new_twins;
@@ -28,5 +29,4 @@ mod steps;
 mod toml_file;
 mod variables;
 
-pub(super) use new_twins::{check_template, stored_bodies_of};
-pub(super) use steps::{apply, test};
+pub(super) use steps::{apply, require_checks, test};

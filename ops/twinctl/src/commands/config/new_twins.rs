@@ -29,10 +29,10 @@ const KINDS: [(DefinitionKind, &str); 4] = [
 ];
 
 /// Definitions by kind and name.
-pub(in crate::commands) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
+pub(super) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
-/// Adds to a plan the warnings about ineffective definitions, and the steps that set editable properties. The only
-/// problem reported as an error is a site that lacks a tag which its templates read.
+/// Adds to a plan the steps that set editable properties. Reports ineffective definitions, and sites that lack a tag which
+/// their templates read, as problems.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,
@@ -66,14 +66,13 @@ pub(super) fn check(
     let sites: Vec<_> = trading.iter().map(|site| (*site, None)).chain(boxes).collect();
     for (template, warning) in try_in_sites(&patterns, &sites, &before, &after) {
         match templates().find(|one| template.as_ref().is_some_and(|name| one.name == name.as_str())) {
-            Some(template) => plan.ineffective.push((template.place(""), warning)),
+            Some(template) => problems.push((template.place(""), warning)),
             None => plan.warnings.push(warning),
         }
     }
 
-    plan.ineffective.extend(overrides::check(folder, &future, &after, &trading));
-    let unwritable = editable::plan(client, folder, chain, &after, plan)?;
-    plan.ineffective.extend(unwritable);
+    problems.extend(overrides::check(folder, &future, &after, &trading));
+    problems.extend(editable::plan(client, folder, chain, &after, plan)?);
     Ok(())
 }
 
@@ -85,31 +84,6 @@ pub(super) fn future_bodies(stored: &Bodies, folder: &Folder, prunes: bool) -> B
         future.extend(own.map(|one| ((kind, one.name.clone()), one.body.clone())));
     }
     future
-}
-
-/// Returns the warnings that storing `body` as the template `name` would cause. If `body` is `None`, checks the
-/// template's deletion instead.
-pub(in crate::commands) fn check_template(
-    client: &Client,
-    name: &str,
-    body: Option<Value>,
-) -> Result<Vec<String>, CommandError> {
-    let stored = stored_bodies(client)?;
-    let mut future = stored.clone();
-    let key = (DefinitionKind::Template, name.to_owned());
-    let before = future.remove(&key);
-    let patterns = patterns(before.iter().chain(&body));
-    future.extend(body.clone().map(|body| (key, body)));
-    let chain = Chain::read(client)?;
-    let tags = chain.future_tags();
-    let sites: Vec<_> =
-        tags.keys().filter(|site| tags.len() == 1 || *site != "default").map(|site| (site.as_str(), None)).collect();
-
-    let mut warnings = cut_off_senders(&stored, &future);
-    if let Some((before, after)) = compile(stored, &chain).zip(compile(future, &chain)) {
-        warnings.extend(try_in_sites(&patterns, &sites, &before, &after).into_iter().map(|(_, warning)| warning));
-    }
-    Ok(warnings)
 }
 
 /// Returns the templates' id patterns for devices.
@@ -211,7 +185,7 @@ pub(super) fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
 }
 
 /// Fetches the stored definitions of one kind from its REST collection.
-pub(in crate::commands) fn stored_bodies_of(
+fn stored_bodies_of(
     client: &Client,
     (kind, collection): (DefinitionKind, &'static str),
 ) -> Result<Bodies, CommandError> {

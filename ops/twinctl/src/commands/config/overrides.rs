@@ -11,7 +11,7 @@ use super::folder::{Folder, Problems};
 use super::names::each_leaf;
 use super::new_twins::{Bodies, example_id};
 
-/// Returns a warning for each overridden template of the folder. `future` holds the cluster's definitions once the
+/// Returns a problem for each overridden template of the folder. `future` holds the cluster's definitions once the
 /// folder is applied.
 pub(super) fn check(folder: &Folder, future: &Bodies, definitions: &Definitions, sites: &[&str]) -> Problems {
     let own = |name: &str| folder.definitions.iter().find(|one| one.kind.0 == "template" && one.name == name);

@@ -14,10 +14,11 @@ use super::sites::Chain;
 use super::{definitions, effects, hand_edits, new_twins};
 use crate::cli::{ConfigApplyArgs, Discard};
 use crate::client::Client;
-use crate::commands::change::{confirm, counted};
+use crate::commands::change::counted;
 use crate::commands::partial;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
+use crate::prompt::confirm;
 use crate::table::printable;
 
 const UNCHANGED: &str = "nothing was changed";
@@ -46,8 +47,10 @@ pub(super) struct Step {
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) warnings: Vec<String>,
-    /// Warnings about parts of the folder that have no effect, or probably not the intended effect.
-    pub(super) ineffective: Problems,
+    /// Warnings about probable typos in the folder.
+    pub(super) typos: Problems,
+    /// The revision of the definitions at which the node has checked the whole plan.
+    pub(super) checked_at: Option<u64>,
     /// Informational notes, such as on definitions, boxes and sites that the cluster keeps although the folder lacks
     /// them.
     pub(super) notes: Vec<String>,
@@ -70,6 +73,16 @@ pub(in crate::commands) fn test(client: &Client, body: Value) -> Result<ConfigTe
             Request::new(Method::POST, ApiPath::new("config:test")).json(body).only_reads().wait_longer(QUERY_TIMEOUT),
         )?
         .read()
+}
+
+/// Fails unless the active node checks writes for losses, as `twinctl` relies on it. Returns the test of an empty folder.
+pub(in crate::commands) fn require_checks(client: &Client) -> Result<ConfigTest, CommandError> {
+    Some(test(client, json!({}))?).filter(|tested| tested.revision.is_some()).ok_or_else(|| {
+        CommandError::NotApplied(format!(
+            "{UNCHANGED}, because the active node runs an earlier release, which does not check this command for losses: \
+             upgrade the nodes first, or use their twinctl"
+        ))
+    })
 }
 
 /// A line for each member that differs, such as `alarm.severity: "major" -> "critical"`.
@@ -102,7 +115,7 @@ pub(in crate::commands) fn apply(
             "--overwrite needs a table of devices, or [converge], in the folder".to_owned(),
         ));
     }
-    let (shown, mut convergence) = plan(client, arguments, &folder, problems)?;
+    let (mut shown, mut convergence) = plan(client, arguments, &folder, problems)?;
     shown.show(output)?;
     let size = counted(shown.steps.len() as u64, "change");
     let tell = |text: &str| if output.json { Ok(()) } else { output::line(text) };
@@ -118,7 +131,7 @@ pub(in crate::commands) fn apply(
 
     if shown.steps.is_empty() {
         let is_equal =
-            !shown.is_partial && shown.kept.is_empty() && shown.exceptions.is_empty() && shown.ineffective.is_empty();
+            !shown.is_partial && shown.kept.is_empty() && shown.exceptions.is_empty() && shown.typos.is_empty();
         return end(if is_equal { "the cluster matches the folder" } else { "no changes to apply" });
     }
     shown.check_discards(&arguments.discard, UNCHANGED)?;
@@ -133,7 +146,7 @@ pub(in crate::commands) fn apply(
                     "{UNCHANGED}, because the plan has changed meanwhile: run the command again"
                 )));
             }
-            convergence = fresh;
+            (shown.checked_at, convergence) = (again.checked_at, fresh);
         }
     }
     carry_out(client, output, shown, convergence)?;
@@ -154,24 +167,29 @@ fn carry_out(
     let (early, late): (Vec<_>, Vec<_>) = plan.steps.into_iter().partition(is_early);
 
     let mut done = 0;
+    let mut checked_at = plan.checked_at;
     for (steps, through) in [(early, Stage::Replacements), (late, Stage::MoveEnds)] {
         let progress = ProgressBar::new(steps.len() as u64);
         for (subject, request) in steps.into_iter().filter_map(|step| Some((step.subject, step.request?))) {
-            let response =
-                client.ask(request.header("twinmesh-via", "config-apply").repeatable()).inspect_err(|_| {
-                    progress.finish_and_clear();
-                    eprintln!(
-                        "stopped at {}, after {done} of {size}; run the command again to continue",
-                        printable(&subject)
-                    );
-                })?;
+            let request = request.header("twinmesh-via", "config-apply").repeatable().wait_longer(QUERY_TIMEOUT);
+            let response = client.for_plan(checked_at).ask(request).inspect_err(|_| {
+                progress.finish_and_clear();
+                eprintln!(
+                    "stopped at {}, after {done} of {size}; run the command again to continue",
+                    printable(&subject)
+                );
+            })?;
             progress
                 .suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default(), &plan.warnings))?;
+            checked_at = response.checked.or(checked_at);
             progress.inc(1);
             done += 1;
         }
         progress.finish_and_clear();
-        convergence.iter_mut().try_for_each(|convergence| convergence.run(client, output, through))?;
+
+        // Early writes of twins may rely on definitions that are not stored yet. The node checks each later write.
+        let client = client.for_plan(checked_at.filter(|_| through == Stage::Replacements));
+        convergence.iter_mut().try_for_each(|convergence| convergence.run(&client, output, through))?;
     }
     Ok(())
 }
@@ -183,6 +201,7 @@ fn plan<'a>(
     folder: &'a Folder,
     mut problems: Problems,
 ) -> Result<(Plan, Option<Convergence<'a>>), CommandError> {
+    let owners = require_checks(client)?.folders;
     super::maps::check(&folder.definitions, &mut problems);
     let mut chain = Chain::read(client)?;
     if !chain.missing.is_empty() {
@@ -192,13 +211,16 @@ fn plan<'a>(
     let mut plan = chain.site_steps(client, &folder.rows, &mut problems)?;
     let items = definitions::puts(client, folder, arguments.prune, &mut plan, &mut problems)?;
     let mut deletions = definitions::deletions(client, &folder.definitions, &plan.watch_series)?;
+    if !arguments.prune {
+        problems.extend(definitions::leftovers(folder, &owners, &plan.watch_series));
+    }
     deletions.extend(chain.box_deletions(folder)?);
     if arguments.prune {
         plan.steps.append(&mut deletions);
     }
     plan.steps.extend(chain.archive_steps()?);
     plan.steps.extend(chain.box_steps(&folder.rows, &mut problems));
-    plan.ineffective.clone_from(&folder.warnings);
+    plan.typos.clone_from(&folder.warnings);
     if problems.is_empty() {
         hand_edits::mark(client, &mut plan.steps);
         new_twins::check(client, folder, &chain, arguments.prune, &mut plan, &mut problems)?;
@@ -272,8 +294,8 @@ impl Plan {
         for note in self.notes.iter().chain(&self.kept) {
             eprintln!("note: {}", printable(note));
         }
-        let ineffective = self.ineffective.iter().map(|(place, why)| format!("{place}: {why}"));
-        crate::commands::preview::warn(&ineffective.chain(self.warnings.clone()).collect::<Vec<_>>(), false)
+        let typos = self.typos.iter().map(|(place, why)| format!("{place}: {why}"));
+        crate::prompt::warn(&typos.chain(self.warnings.clone()).collect::<Vec<_>>(), false)
     }
 
     /// Fails if a step would discard a kind of data that is not in `allowed`.

@@ -69,11 +69,34 @@ impl Template {
     }
 }
 
+/// Merges the results of [`Template::limits`]. As in property descriptions, the first template that names a limit tag
+/// wins. If the twin has no number in that tag, the first template with a fixed limit wins.
+fn merged_limits<'a>(
+    stated: &(impl Iterator<Item = ([Option<&'a LimitTag>; 2], OwnLimits)> + Clone),
+    twin: &Twin,
+) -> OwnLimits {
+    [0, 1].map(|side| {
+        let own = stated.clone().find_map(|(tags, _)| tags[side]).and_then(|tag| tag.of(TwinFields::Live(twin)));
+        own.or_else(|| stated.clone().find_map(|(_, fixed)| fixed[side]))
+    })
+}
+
 impl Definitions {
     /// The history of a series' limits during a twin's tenure. The twin's own limits take precedence over its
     /// templates' limits.
     pub fn limit_history(&self, series: u64, site: &SiteId, id: &TwinId, tenure: &Departure) -> LimitHistory {
         self.limits_with_tags_of(series, &draft(id, site, &tenure.tags()))
+    }
+
+    /// For each property in an alarm's `details` that is beyond one of the twin's limits, that limit.
+    pub(crate) fn broken_limits(&self, twin: &Twin, details: &Value) -> Members {
+        let broken = details.as_object().into_iter().flatten().filter_map(|(name, value)| {
+            let value = value.as_f64()?;
+            let [min, max] = merged_limits(&self.templates.iter().map(|one| one.limits(name, twin)), twin);
+            let limit = max.filter(|max| value > *max).or(min.filter(|min| value < *min))?;
+            Some((name.clone(), limit.into()))
+        });
+        broken.collect()
     }
 
     /// Returns true if the tags of `after` give a series stored in blocks different limits than the tags of `before`,
@@ -91,14 +114,7 @@ impl Definitions {
         let edits = self.former_limits.iter().rev().map(|(until, former)| (*until, Some(former)));
         for (until, former) in [(Timeline::OPEN, None)].into_iter().chain(edits) {
             by_name.extend(former.map(|former| (&former.name, former.limits(&property, twin))));
-            // As in property descriptions, the first template that names a limit tag wins. If the twin has no number in
-            // that tag, the first template with a fixed limit wins.
-            let limit = |side: usize| {
-                let tag = by_name.values().find_map(|(tags, _)| tags[side]);
-                let own = tag.and_then(|tag| tag.of(TwinFields::Live(twin)));
-                own.or_else(|| by_name.values().find_map(|(_, fixed)| fixed[side]))
-            };
-            history.push((until, [0, 1].map(limit)));
+            history.push((until, merged_limits(&by_name.values().copied(), twin)));
         }
         history.dedup_by_key(|(_, limits)| *limits);
         // Drop the initial period without limits, so that the earliest limits also apply before their template was

@@ -20,7 +20,7 @@ use super::watch::Watch;
 use super::{Definitions, LimitTag, Template};
 use crate::body::Body;
 use crate::fields::{Selector, TwinFields, TwinIds};
-use crate::limits::{MAX_AGE_MS, MAX_AGES_MS, TEMPLATES_MAX};
+use crate::limits::{LOOSER_CELSIUS_MAX, MAX_AGE_MS, MAX_AGES_MS, TEMPLATES_MAX};
 
 /// The lower or the upper end of a property's allowed range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,6 +130,13 @@ impl StatedLimits {
 
     pub(super) fn scale(&self) -> Option<Scale> {
         self.unit?.0
+    }
+
+    /// Returns true if a user could take these limits for watched, although nothing checks them.
+    pub(super) fn only_seem_binding(&self) -> bool {
+        let is_cold = self.scale().is_some_and(|scale| self.maxima().any(|max| scale.is_cold(max)));
+        let has_limit = self.has(Side::Max) || self.has(Side::Min) && self.scale().is_some();
+        has_limit && !self.states_watch && (!is_cold || self.has_absolute)
     }
 
     /// All maxima that the template itself specifies: `max`, the upper end of `limitRange`, and the initial value of
@@ -347,6 +354,26 @@ impl<'a> TwinLimit<'a> {
 
         let (low, high) = range.clone().filter(|range| side.is_looser(own, range))?.into_inner();
         Some(format!("tags.{tag} is {own}, which is outside its limitRange of {low} to {high}"))
+    }
+
+    /// The template whose fixed limit applies.
+    pub(super) fn fixed_by(self, side: Side) -> Option<&'a DefinitionName> {
+        self.declarations().find(|one| one.stated.fixed[side as usize].is_some()).map(|one| &one.template)
+    }
+
+    /// The reason why the twin's own limit is probably a typing error; `None` if it is plausible or absent.
+    pub(super) fn range_fault(self, side: Side, twin: TwinFields<'_>) -> Option<String> {
+        let Some(own) = number(self.own(side, twin)?.1) else { return Some("it is not a number".to_owned()) };
+        if let Some(range) = &self.first(|stated| stated.tag(side))?.1.range {
+            let (low, high) = (range.start(), range.end());
+            return (!range.contains(&own)).then(|| format!("{own} is outside its limitRange of {low} to {high}"));
+        }
+
+        let usual =
+            self.first(|stated| stated.fixed[side as usize].or(stated.initial_max.filter(|_| side == Side::Max)))?;
+        let loosest = side.widen(usual, self.scale()?.difference(LOOSER_CELSIUS_MAX));
+        side.is_beyond(own, loosest)
+            .then(|| format!("{own} is far from the template's {usual}, and it has no limitRange"))
     }
 
     /// The value of one unit in the last displayed decimal place.

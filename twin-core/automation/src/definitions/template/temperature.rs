@@ -36,6 +36,11 @@ impl Scale {
         }
     }
 
+    /// Converts a difference of temperatures from degrees Celsius.
+    pub(super) fn difference(self, celsius: f64) -> f64 {
+        self.degrees(celsius) - self.degrees(0.0)
+    }
+
     /// Returns true if `max` is low enough to be a limit for chilled or frozen goods.
     pub(super) fn is_cold(self, max: f64) -> bool {
         max <= self.degrees(COLD_CELSIUS_MAX)
@@ -43,7 +48,7 @@ impl Scale {
 
     /// The range of readings that is plausible for a working probe, given these limits.
     pub(super) fn plausible(self, min: Option<f64>, max: Option<f64>) -> RangeInclusive<f64> {
-        let margin = self.degrees(PLAUSIBLE_MARGIN_CELSIUS) - self.degrees(0.0);
+        let margin = self.difference(PLAUSIBLE_MARGIN_CELSIUS);
         let limits = || min.into_iter().chain(max);
 
         let low = limits().fold(self.degrees(*PLAUSIBLE_CELSIUS.start()), |low, limit| low.min(limit - margin));

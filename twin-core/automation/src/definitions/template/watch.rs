@@ -257,10 +257,18 @@ impl StoredDefinition {
         self.descriptions().any(|(_, members)| is_watched(members))
     }
 
-    /// Does this template describe a property that the `other` template watches?
-    pub fn bears_on_watch_of(&self, other: &Self) -> bool {
-        other
-            .descriptions()
-            .any(|(name, members)| is_watched(members) && self.descriptions().any(|(own, _)| own == name))
+    /// Refuses a template's new or edited limit that is not binding, unless it states `watch`. `old` is the stored
+    /// version of the definition.
+    pub fn check_new_limits(&self, old: Option<&Self>) -> Result<(), Refusal> {
+        let is_new = |own: &(&str, &Members)| !old.is_some_and(|old| old.descriptions().any(|known| known == *own));
+        for (name, _) in self.descriptions().filter(is_new) {
+            if Template::parse(self)?.limits[name].only_seem_binding() {
+                let message = format!(
+                    "nothing would check the limit of {name}: add `watch = true` for alarms, or `watch = false` to only display it"
+                );
+                return Err(invalid(format!("/properties/{name}"), message));
+            }
+        }
+        Ok(())
     }
 }

@@ -139,7 +139,7 @@ fn a_caller_limited_to_a_site_can_keep_or_cancel_a_job_but_not_set_one() {
     for command in [
         put(job("b", "1")),
         patch("", ChangeKind::Merge(job("a", "2")).again()),
-        patch("/aws:job/document", ChangeKind::Replace("{}".into())).by(<_>::default()),
+        patch("/aws:job/document", ChangeKind::Replace("{}".into())).by(twin_core::history::Writer::default()),
     ] {
         assert_eq!(rule(twin.step(in_site(command)).answer.unwrap_err()), "aws-job-scope");
     }

@@ -1,7 +1,6 @@
 //! `POST /api/v1/imports`: creates or replaces many twins from the lines of an export.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
@@ -9,7 +8,7 @@ use twin_cluster::tokens::TokenScope;
 use twin_cluster::{CellHandle, GroupCredentials, GroupMembership};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
-use twin_core::history::Author;
+use twin_core::history::Writer;
 use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
@@ -23,7 +22,7 @@ use super::take_over::CredentialImportAudit;
 use crate::RestState;
 use crate::declaration::routes;
 use crate::handlers::twins::documents::at_site;
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::handlers::twins::twin_formats::{IdentityMembers, NormalizedTwin, normalize_twin};
 use crate::limits::IMPORT_LINE_BYTES_MAX;
 use crate::request::body::without_reserved;
@@ -37,6 +36,7 @@ routes! {
     POST "/imports" => import {
         scope: Steer, cell: Stream, site_tokens: Refused,
         idempotency: Refused("a batch (set idempotencyKey on each write item instead)"),
+        loses: [Coverage],
         openapi(
             tag = "bulk", operation_id = "import",
             summary = "Creates or replaces any number of twins from an export, streaming one result per line",
@@ -67,10 +67,10 @@ async fn import(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let caller = request.extensions().get::<Caller>().cloned().filter(|caller| caller.scope() >= TokenScope::Operate);
     let take_over =
         caller.map(|caller| CredentialImportAudit::new(&request, rest.cluster.name_of(&caller), rest.audit.clone()));
-    let author = author(&request);
+    let writer = writer(&request);
     let cluster = rest.cluster.cell()?.clone();
     let membership = cluster.feature::<GroupCredentials>().membership()?;
-    let import = BatchImport { cluster, membership, author, take_over, served: BTreeSet::new() };
+    let import = BatchImport { cluster, membership, writer, take_over, served: BTreeSet::new() };
     open(&request, payload, &rest, import, counts)
 }
 
@@ -79,7 +79,7 @@ struct BatchImport {
     /// A snapshot of the group credentials, used only to annotate the results. Logins check group membership
     /// independently.
     membership: GroupMembership,
-    author: Arc<Author>,
+    writer: Writer,
     /// The audit record for imported credentials; `None` if the caller lacks scope `operate`, and so may not import
     /// credentials.
     take_over: Option<CredentialImportAudit>,
@@ -95,7 +95,7 @@ impl BatchOperation for BatchImport {
 
     fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
         let item = read(line, |twin, site, identity| self.credentials(twin, site, identity))?;
-        Ok(item.map(|item| item.by(&self.author)))
+        Ok(item.map(|item| item.by(&self.writer)))
     }
 
     /// If the item has credentials, writes the import's initial audit entry, unless it is already written, and ensures

@@ -1,9 +1,7 @@
 //! [`BatchOperation`]: the logic that differs between the kinds of batch.
 
-use std::sync::Arc;
-
 use twin_core::command::{CommandAnswer, TwinCommand};
-use twin_core::history::Author;
+use twin_core::history::Writer;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
@@ -19,8 +17,8 @@ pub(super) struct ParsedItem {
 
 impl ParsedItem {
     /// Sets the author of the item's change.
-    pub(super) fn by(self, author: &Arc<Author>) -> Self {
-        Self { command: self.command.by(Arc::clone(author)), ..self }
+    pub(super) fn by(self, writer: &Writer) -> Self {
+        Self { command: self.command.by(writer.clone()), ..self }
     }
 }
 

@@ -35,6 +35,7 @@ use crate::limits::{
 };
 use crate::metrics::ItemCounts;
 use crate::request::body::NDJSON;
+use crate::request::consent::path_with_consent;
 use crate::request::problem::HttpProblem;
 use crate::routing::forward::{CellAnswer, CellFailure, CellRequest, ask_cell_once};
 
@@ -145,7 +146,7 @@ impl MultiCellBatch {
     /// unless the cell is in `failing` or this node is stopping.
     async fn send(&self, cell: CellId, body: Bytes) -> Result<CellBatchResponse, HttpProblem> {
         let asked = CellRequest {
-            target: self.request.path().to_owned(),
+            target: path_with_consent(&self.request),
             body: Some(body),
             headers: vec![("content-type", NDJSON.to_owned())],
             is_stale: false,

@@ -1,11 +1,9 @@
 //! `POST /api/v1/twins:batchUpdate`: patches `tags` and `desired` of many twins.
 
-use std::sync::Arc;
-
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_core::command::{CommandAnswer, Precondition, SectionChange, TwinCommand};
-use twin_core::history::Author;
+use twin_core::history::Writer;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
 
@@ -15,7 +13,7 @@ use super::open::open;
 use super::result::ChangedVersions;
 use crate::RestState;
 use crate::declaration::routes;
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::handlers::twins::twin_formats::{IdentityMembers, NormalizedTwin, as_patch};
 use crate::limits::BATCH_LINE_BYTES_MAX;
 use crate::request::body::without_reserved;
@@ -27,6 +25,7 @@ routes! {
     POST "/twins:batchUpdate" => update {
         scope: Steer, cell: Stream, site_tokens: Refused,
         idempotency: Refused("a batch (set idempotencyKey on each write item instead)"),
+        loses: [Coverage],
         openapi(
             tag = "twins", operation_id = "batchUpdateTwins",
             summary = "Updates any number of twins, streaming one result per line",
@@ -44,10 +43,10 @@ routes! {
 
 async fn update(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.updates.clone();
-    open(&request, payload, &rest, BatchUpdate(author(&request)), counts)
+    open(&request, payload, &rest, BatchUpdate(writer(&request)), counts)
 }
 
-struct BatchUpdate(Arc<Author>);
+struct BatchUpdate(Writer);
 
 impl BatchOperation for BatchUpdate {
     type Outcome = ChangedVersions;

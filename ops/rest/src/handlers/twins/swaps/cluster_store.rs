@@ -3,16 +3,20 @@
 //! A move runs in the cell of the new site. If the twin is in another cell, the steps that touch it are sent to that
 //! cell's leader, as requests to the same route that name the step in `PART_HEADER`.
 
+use std::cell::RefCell;
+use std::sync::Arc;
+
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::de::DeserializeOwned;
-use twin_automation::HeldValue;
+use twin_automation::{HeldValue, SwappedTwin};
 use twin_cluster::feature::DryRun;
 use twin_cluster::rows::{decode, encode};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
-use twin_core::history::Author;
+use twin_core::history::{Author, FormerTwin, MarkedLimit, Writer};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::loss::LossKind;
 use twin_core::numbers::CellId;
 use twin_core::record;
 use twin_core::refusal::Refusal;
@@ -20,7 +24,7 @@ use twin_core::value::Members;
 
 use super::store::{Snapshot, TwinStore, conflict};
 use crate::RestState;
-use crate::handlers::twins::history::author;
+use crate::handlers::twins::history::writer;
 use crate::limits::{SWAP_ATTEMPTS_MAX, SWAP_WRITE_BYTES};
 use crate::request::conditional::precondition;
 use crate::request::problem::HttpProblem;
@@ -42,23 +46,30 @@ record! {
         twin: Option<Snapshot>,
         has_credentials: bool,
         held: Vec<HeldValue> = Vec::new(),
+        marked: Vec<MarkedLimit> = Vec::new(),
     }
 }
 
 /// Access to the cluster's twins on behalf of one request.
 pub(super) struct ClusterStore<'a> {
-    pub(super) rest: &'a RestState,
-    pub(super) request: &'a HttpRequest,
+    rest: &'a RestState,
+    request: &'a HttpRequest,
+    /// The twin whose place the written twins take.
+    predecessor: RefCell<Option<Arc<FormerTwin>>>,
 }
 
-impl ClusterStore<'_> {
+impl<'a> ClusterStore<'a> {
+    pub(super) fn new(rest: &'a RestState, request: &'a HttpRequest) -> Self {
+        Self { rest, request, predecessor: RefCell::default() }
+    }
+
     /// Runs one step of a move on a twin of this cell, on behalf of the node that runs the move.
     pub(super) async fn answer_part(&self, twin: &TwinId, part: &str) -> Result<HttpResponse, HttpProblem> {
         let body = match (part, precondition(self.request)?) {
             (READ_PART, _) => {
                 let (twin, has_credentials) = self.read_with_credentials(twin).await?;
-                let held = twin.iter().flat_map(|twin| twin.held.clone()).collect();
-                encode(&MovableTwin { twin, has_credentials, held })
+                let (held, marked) = twin.as_ref().map_or_default(|twin| (twin.held.clone(), twin.marked.clone()));
+                encode(&MovableTwin { twin, has_credentials, held, marked })
             }
             (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
                 encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)
@@ -83,15 +94,14 @@ impl ClusterStore<'_> {
     /// Like [`Self::read_with_credentials`], for a twin of another cell.
     async fn read_in(&self, cell: CellId, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
         let headers = vec![(PART_HEADER, READ_PART.to_owned()), (HELD_HEADER, "true".to_owned())];
-        let MovableTwin { twin, has_credentials, held } = self.ask(cell, twin, headers).await?;
-        Ok((twin.map(|twin| self.completed(twin, held)).transpose()?, has_credentials))
+        let MovableTwin { twin, has_credentials, held, marked } = self.ask(cell, twin, headers).await?;
+        Ok((twin.map(|twin| self.completed(Snapshot { held, marked, ..twin })).transpose()?, has_credentials))
     }
 
-    /// Completes a snapshot with the desired values that active rules set (`held`), and with the templates' initial
-    /// values.
-    fn completed(&self, twin: Snapshot, held: Vec<HeldValue>) -> Result<Snapshot, HttpProblem> {
+    /// Completes a snapshot with the templates' initial values.
+    fn completed(&self, twin: Snapshot) -> Result<Snapshot, HttpProblem> {
         let definitions = self.rest.cluster.automation().definitions_for(&twin.site)?;
-        Ok(Snapshot { held, initial: definitions.initial_values(&twin.id, &twin.site, &Members::new()), ..twin })
+        Ok(Snapshot { initial: definitions.initial_values(&twin.id, &twin.site, &Members::new()), ..twin })
     }
 
     /// Runs a command in this cell. If this node's replica of the registry lists the twin in another cell, first waits
@@ -135,12 +145,13 @@ impl ClusterStore<'_> {
     }
 
     fn authored(&self, command: TwinCommand) -> TwinCommand {
-        if command.may_steer() || matches!(command, TwinCommand::Delete { .. }) {
-            // Write with operator rights, because a swap also copies the tags that only an operator may set.
-            command.by(Author { may_operate: true, ..(*author(self.request)).clone() }.into())
-        } else {
-            command
+        if !command.may_steer() && !matches!(command, TwinCommand::Delete { .. }) {
+            return command;
         }
+        let Writer { author, consent, .. } = writer(self.request);
+        // Write with operator rights, because a swap also copies the tags that only an operator may set.
+        let author = Author { may_operate: true, ..Author::clone(&author) }.into();
+        command.by(Writer { author, consent, predecessor: self.predecessor.borrow().clone() })
     }
 }
 
@@ -150,11 +161,14 @@ impl TwinStore for ClusterStore<'_> {
             let answer = self.call(twin, TwinCommand::Read, 0).await?;
             // If a rule acts between the two reads, it changes the etag, so the swap's conditional write fails and the
             // swap reads again.
-            Ok((answer, self.rest.cluster.automation().held_values(twin).await?))
+            let automation = self.rest.cluster.automation();
+            Ok((answer, automation.held_values(twin).await?, automation.marked_limits(twin).await?))
         };
         match Box::pin(read).await {
-            Ok((CommandAnswer::Document { document, .. }, held)) => self.completed((*document).into(), held).map(Some),
-            Ok((other, _)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
+            Ok((CommandAnswer::Document { document, .. }, held, marked)) => {
+                self.completed(Snapshot { held, marked, ..(*document).into() }).map(Some)
+            }
+            Ok((other, ..)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
             Err(Refusal::NotFound { .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),
         }
@@ -191,15 +205,33 @@ impl TwinStore for ClusterStore<'_> {
         Ok(Box::pin(self.rest.cluster.pending_change(&twin.site, &twin.id)).await?)
     }
 
-    fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem> {
-        if author(self.request).may_operate {
-            return Ok(());
+    fn check_successor(&self, old: &Snapshot, new: SwappedTwin<'_>) -> Result<(), HttpProblem> {
+        let Writer { author, consent, .. } = writer(self.request);
+        let automation = self.rest.cluster.automation();
+        let definitions = automation.definitions_for(&old.site)?;
+        let (id, site, tags) = new;
+        if !author.may_operate && *id != old.id {
+            definitions.check_copied_limits([&old.id, id], &old.site, tags)?;
         }
-        Ok(self.rest.cluster.automation().definitions_for(&old.site)?.check_copied_limits(
-            [&old.id, new],
-            &old.site,
-            tags,
-        )?)
+
+        let is_accepted = consent.allows(LossKind::Coverage)
+            || consent.checked_at == Some(definitions.revision)
+            || !self.rest.cluster.checks_losses();
+        if !is_accepted && let Some(reason) = definitions.loss_of_swap(old.swapped(), new) {
+            return Err(LossKind::Coverage
+                .refusal(format!("twin {}, as {id} in site {site}: {reason}", old.id))
+                .into());
+        }
+        Ok(())
+    }
+
+    fn limit_only_of(&self, new: &Snapshot, old: &Snapshot) -> Result<Option<String>, HttpProblem> {
+        let definitions = self.rest.cluster.automation().definitions_for(&old.site)?;
+        Ok(definitions.limit_only_of(new.swapped(), old.swapped()).map(str::to_owned))
+    }
+
+    fn succeed(&self, former: FormerTwin) {
+        self.predecessor.replace(Some(former.into()));
     }
 
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem> {

@@ -18,7 +18,8 @@ use crate::limits::FORWARD_RETRY_AFTER;
 use crate::request::body::{AcceptedContentType, read_json, without_reserved};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::segments::twin_id;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_site, twin_id};
 use crate::request::typed::{decode, id_at, read_body};
 use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
@@ -28,15 +29,17 @@ routes! {
     POST "/twins/{id}/replace" => replace {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess,
         idempotency: Refused("replacing a device (the request is safe to retry)"),
+        loses: [Coverage],
         openapi(
             tag = "twins", operation_id = "replaceDevice",
             summary = "Replaces a device: copies its site, tags and desired properties to a new device, and deletes the old twin",
             description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
+            params(("finalSite" = Option<String>, Query, description = "The site to which the new device will be moved next. Its limits are checked for that site", pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]*$", max_length = 64)),
             request_body(content = api::DeviceReplacement, content_type = "application/json"),
             responses(
                 (status = 200, description = "The device was replaced, by this or an earlier request", body = api::DeviceReplaced),
                 (status = 404, description = "Twin not found"),
-                (status = 409, description = "The new device is in another site, in use or of another model, or a change is pending"),
+                (status = 409, description = "The new device is in another site, in use or of another model, would lose a limit, or a change is pending"),
             ),
         )
     }
@@ -44,6 +47,7 @@ routes! {
     POST "/twins/{id}/move" => relocate {
         scope: Steer, cell: SiteInBody, site_tokens: Refused,
         idempotency: Refused("moving a device (the request is safe to retry)"),
+        loses: [Coverage],
         openapi(
             tag = "twins", operation_id = "moveDevice",
             summary = "Moves a device to another site, with its tags",
@@ -53,7 +57,7 @@ routes! {
             responses(
                 (status = 200, description = "The device is in the site", body = api::DeviceMoved),
                 (status = 404, description = "Twin or site not found"),
-                (status = 409, description = "The device's credentials cannot move, another move is unfinished, or the site is being deleted"),
+                (status = 409, description = "The device would lose a limit, its credentials cannot move, another move is unfinished, or the site is being deleted"),
             ),
         )
     }
@@ -68,6 +72,7 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
         return Err(HttpProblem::rule("same-device", "/by", "a device cannot replace itself"));
     }
     let is_same_model = given.same_model == Some(true);
+    let final_site = QueryParameters::of(&request)?.get("finalSite").map(parse_site).transpose()?;
     let is_forced = given.force == Some(true);
 
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
@@ -80,8 +85,8 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     };
     let rest = Data::new(RestState { cluster, ..(**rest).clone() });
 
-    let replacement = Replacement { old, new, is_same_model, is_forced };
-    let store = ClusterStore { rest: &rest, request: &request };
+    let replacement = Replacement { old, new, is_same_model, is_forced, final_site };
+    let store = ClusterStore::new(&rest, &request);
     let omitted = Box::pin(swap(&rest, async || replacement.run(&store).await)).await;
     let omitted = omitted.map_err(|problem| without_other_site(&rest, problem))?;
     json(StatusCode::OK, &api::DeviceReplaced { omitted })
@@ -90,7 +95,7 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let twin = twin_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let store = ClusterStore { rest: &rest, request: &request };
+    let store = ClusterStore::new(&rest, &request);
 
     if let Some(part) = wanted_part(&request) {
         audit_detail(&request, part);

@@ -15,6 +15,7 @@
 use ring::digest::{SHA256, digest};
 use twin_automation::InitialValues;
 use twin_core::command::{DeviceNote, Precondition, TwinCommand};
+use twin_core::history::FormerTwin;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Members;
@@ -37,6 +38,8 @@ impl Relocation {
     /// already in the site.
     pub(super) async fn run(&self, store: &impl TwinStore) -> Result<bool, HttpProblem> {
         let id = self.placeholder_id()?;
+        // If the move is resumed after the deletion, the old site is unknown.
+        store.succeed(FormerTwin { id: self.twin.clone(), site: self.site.clone(), marked: Vec::new() });
         for _ in 0..SWAP_ATTEMPTS_MAX {
             // Read the placeholder before the twin, so that the placeholder is never overwritten with an older state of
             // the twin.
@@ -101,6 +104,9 @@ impl Relocation {
         check_is_device(&self.twin, &twin.site)?;
         check_is_device(&self.twin, &self.site)?;
         store.check_creation(&self.twin, self.put(twin, None))?;
+        store.check_successor(twin, (&self.twin, &self.site, &twin.tags))?;
+        store.succeed(twin.former());
+
         let note = TwinCommand::Note(DeviceNote::StatusReason(self.note(&twin.incarnation.to_string())));
         let is_written = store.write(id, self.put(twin, placeholder)).await.map_err(|problem| {
             if problem.code() == "other-site" {

@@ -7,7 +7,7 @@
 use twin_automation::HeldValue;
 use twin_automation::InitialValues;
 use twin_core::command::TwinCommand;
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
@@ -30,8 +30,10 @@ pub(super) struct Replacement {
     pub(super) new: TwinId,
     /// Whether the caller asserts that both devices are the same model, even if one has no `tags.model`.
     pub(super) is_same_model: bool,
-    /// Whether to proceed even if a bulk change is pending for the old twin, or the new twin has desired properties.
+    /// Whether to proceed even if a bulk change is pending for the old twin, or the new twin seems to be in use.
     pub(super) is_forced: bool,
+    /// The site to which the new device will be moved next.
+    pub(super) final_site: Option<SiteId>,
 }
 
 impl Replacement {
@@ -52,11 +54,12 @@ impl Replacement {
             check_is_device(&self.old, &old.site)?;
             check_is_device(&self.new, &old.site)?;
             if let Some(new) = new.as_ref().filter(|_| replaced.is_none()) {
-                self.check_is_spare(&old, new)?;
+                self.check_is_spare(store, &old, new)?;
             }
 
             let (tags, desired, omitted) = self.copy_of(&old, new.as_ref())?;
-            store.check_limits(&old, &self.new, &tags)?;
+            store.check_successor(&old, (&self.new, self.final_site.as_ref().unwrap_or(&old.site), &tags))?;
+            store.succeed(old.former());
             self.check_changes(store, &old).await?;
 
             let copy = put(&old.site, tags, desired, new.as_ref());
@@ -124,17 +127,18 @@ impl Replacement {
         conflict("other-site", detail)
     }
 
-    fn check_is_spare(&self, old: &Snapshot, new: &Snapshot) -> Result<(), HttpProblem> {
+    fn check_is_spare(&self, store: &impl TwinStore, old: &Snapshot, new: &Snapshot) -> Result<(), HttpProblem> {
         if new.site != old.site {
             return Err(self.in_other_site(old));
         }
-        if !new.has_own_desired() || self.is_forced {
-            return Ok(());
-        }
-        let detail = format!(
-            "device {} has desired properties, so it may be in use: check the id, or force the replacement",
-            new.id
-        );
+        let sign = match store.limit_only_of(new, old)? {
+            _ if self.is_forced => return Ok(()),
+            Some(property) => format!("a limit for {property}, unlike {}", old.id),
+            None if new.has_own_desired() => "desired properties".to_owned(),
+            None => return Ok(()),
+        };
+        let detail =
+            format!("device {} has {sign}, so it may be in use: check the id, or force the replacement", new.id);
         Err(conflict("device-in-use", detail))
     }
 

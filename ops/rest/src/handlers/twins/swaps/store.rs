@@ -2,9 +2,10 @@
 
 use actix_web::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use twin_automation::{HeldValue, InitialValues};
+use twin_automation::{HeldValue, InitialValues, SwappedTwin};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
+use twin_core::history::{FormerTwin, MarkedLimit};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::merge::{ops_of_patch, strip_reserved};
 use twin_core::op::Op;
@@ -27,6 +28,9 @@ pub(super) struct Snapshot {
     /// snapshot.
     #[serde(skip)]
     pub(super) held: Vec<HeldValue>,
+    /// The binding limits that the twin remembers. Also sent separately.
+    #[serde(skip)]
+    pub(super) marked: Vec<MarkedLimit>,
     /// The values that templates would give the twin if its device created it now.
     #[serde(skip)]
     pub(super) initial: InitialValues,
@@ -48,12 +52,21 @@ impl From<TwinDocument> for Snapshot {
             desired: plain(document.desired),
             status_reason: document.status_reason,
             held: Vec::new(),
+            marked: Vec::new(),
             initial: InitialValues::default(),
         }
     }
 }
 
 impl Snapshot {
+    pub(super) fn former(&self) -> FormerTwin {
+        FormerTwin { id: self.id.clone(), site: self.site.clone(), marked: self.marked.clone() }
+    }
+
+    pub(super) const fn swapped(&self) -> SwappedTwin<'_> {
+        (&self.id, &self.site, &self.tags)
+    }
+
     /// Returns true if the twin has only values from templates and rules, like a twin that a gateway has just created.
     pub(super) fn is_blank(&self) -> bool {
         !self.has_own_tags() && !self.has_own_desired()
@@ -126,8 +139,15 @@ pub(super) trait TwinStore {
     /// Fails if the filters or the document rules would refuse `command`, which creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
 
-    /// Fails if the caller is not permitted to give the new device the alarm limits that `tags` set.
-    fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem>;
+    /// Fails if `new` would lose a limit of `old` without the caller's consent, or would get a limit that the caller may
+    /// not set.
+    fn check_successor(&self, old: &Snapshot, new: SwappedTwin<'_>) -> Result<(), HttpProblem>;
+
+    /// Names a property that has a binding limit for `new`, but not for `old`.
+    fn limit_only_of(&self, new: &Snapshot, old: &Snapshot) -> Result<Option<String>, HttpProblem>;
+
+    /// Makes the twins that are written from now on successors of this twin, whose limits they must keep.
+    fn succeed(&self, former: FormerTwin);
 
     /// Reads a twin from any cell. Fails if the device's credentials prevent a move to `to`, a site in this cell.
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem>;

@@ -123,9 +123,15 @@ impl TwinStore for Memory {
         self.step(|| Ok(None)).await
     }
 
-    fn check_limits(&self, _: &Snapshot, _: &TwinId, _: &twin_core::value::Members) -> Result<(), HttpProblem> {
+    fn check_successor(&self, _: &Snapshot, _: twin_automation::SwappedTwin<'_>) -> Result<(), HttpProblem> {
         Ok(())
     }
+
+    fn limit_only_of(&self, _: &Snapshot, _: &Snapshot) -> Result<Option<String>, HttpProblem> {
+        Ok(None)
+    }
+
+    fn succeed(&self, _: twin_core::history::FormerTwin) {}
 
     fn check_creation(&self, _: &TwinId, _: TwinCommand) -> Result<(), HttpProblem> {
         Ok(())
@@ -141,7 +147,7 @@ impl TwinStore for Memory {
 }
 
 fn replace(memory: &Memory, is_same_model: bool) -> Result<Vec<String>, &'static str> {
-    let replacement = Replacement { old: id("old"), new: id("new"), is_same_model, is_forced: false };
+    let replacement = Replacement { old: id("old"), new: id("new"), is_same_model, is_forced: false, final_site: None };
     replacement.run(memory).now_or_never().unwrap().map_err(|problem| problem.code())
 }
 

@@ -135,13 +135,6 @@ impl Survey<'_> {
             of_box.is_installed && (self.pinned(of_box).is_as_applied("modbus") || self.target.overwrites(of_box));
         if is_rewritten { polled(&json!(of_box.values.desired), &of_box.site) } else { Vec::new() }
     }
-
-    /// Returns whether a box polls the device through a map that the folder manages. Removing the device's row is then
-    /// a loss of coverage, which must be confirmed.
-    pub(super) fn is_polled(&self, twin: &Twin) -> bool {
-        let mut boxes = self.boxes.get(&twin.site).into_iter().flatten().filter_map(|id| self.deferred.get(id));
-        boxes.any(|of_box| self.polled_by_folder(of_box).contains(&twin.id))
-    }
 }
 
 fn polled(maps: &Value, site: &SiteId) -> Vec<TwinId> {

@@ -222,9 +222,7 @@ impl<'a> Survey<'a> {
                 &twin.id,
                 "no longer in the folder; --prune --discard devices deletes it",
             );
-            if self.is_polled(twin) {
-                start.applied.removed = Some(twin.id.clone());
-            }
+            start.applied.removed = Some(twin.id.clone());
         }
         self.compare(twin, start, None);
     }

@@ -236,9 +236,13 @@ impl<'a> Survey<'a> {
             let mut body = twin.values.patch_to(&created);
             body["site"] = json!(twin.site);
             return self.write(Stage::Creations, twin, &body);
-        } else if last.tags != twin.values.tags {
-            self.found.planned_tags.insert(twin.id.clone(), json!(patch(&twin.values.tags, &last.tags)).to_string());
-        } else if last.desired == twin.values.desired {
+        }
+
+        let planned = patch(&twin.values.audited_tags(), &last.audited_tags());
+        if !planned.is_empty() {
+            self.found.planned_tags.insert(twin.id.clone(), json!(planned).to_string());
+        }
+        if last.tags == twin.values.tags && last.desired == twin.values.desired {
             self.found.summary.count(Effect::UPDATE, &twin.id, "tags.lastApplied");
         }
         let mut before = &twin.values;
@@ -295,16 +299,10 @@ impl<'a> Survey<'a> {
                 .find_map(|value| why_excluded(name, value));
             problems
                 .extend(excluded.map(|reason| (place.clone(), format!("twin {}: {}", twin.id, refusal(name, reason)))));
-            if limit
-                .filter(|limit| new.is_some() || !limit.has_default)
-                .and_then(|limit| limit.range.as_ref())
-                .is_some_and(|range| !new_number.is_some_and(|new| range.contains(&new)))
+            if let Some(fault) =
+                limit.and_then(|_| self.target.definitions.stray_limit(&twin.id, &twin.site, tags, name))
             {
-                summary.count(
-                    Effect::LOSS,
-                    &twin.id,
-                    &format!("{path}: {} -> {}, which is outside its limitRange", shown(old), shown(new)),
-                );
+                summary.count(Effect::LOSS, &twin.id, &format!("{path}: {} -> {}: {fault}", shown(old), shown(new)));
             } else if twin.etag.is_some() || values[0].applied.is_moving.is_some() {
                 for line in lines() {
                     summary.add(Effect::UPDATE, &twin.id, &path, line);

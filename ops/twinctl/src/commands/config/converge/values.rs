@@ -51,9 +51,8 @@ pub(super) struct Applied {
     /// The new twin's id. Set on the old twin before a move.
     pub(super) moved_to: Option<TwinId>,
     pub(super) offset: Option<Members>,
-    /// Set to the twin's own id when its row is removed, which stops its box from polling the device. The coverage
-    /// audit then skips the twin while no gateway serves it. A replacement twin has a different id, so it is not
-    /// skipped.
+    /// Set to the twin's own id when its row is removed. Nobody is then told that the device has stopped reporting. A
+    /// replacement twin has a different id, so it is not affected.
     pub(super) removed: Option<TwinId>,
 }
 
@@ -214,6 +213,13 @@ impl Values {
         let mut tags = self.tags.clone();
         tags.extend((!applied.is_empty()).then(|| (APPLIED_TAG.into(), Value::Object(applied))));
         tags
+    }
+
+    /// Returns the tags that bear on coverage, which leaves out the hashes.
+    pub(super) fn audited_tags(&self) -> Members {
+        let Applied { offset, removed, .. } = self.applied.clone();
+        let applied = Members::deserialize(json!({"offset": offset, "removed": removed})).unwrap_or_default();
+        self.tags.clone().into_iter().chain([(APPLIED_TAG.into(), Value::Object(applied))]).collect()
     }
 
     /// Returns the request body that patches these values to `new`.
