@@ -43,6 +43,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// How long faults are injected, in simulated seconds.
     pub seconds: u64,
+    /// Whether the nodes refuse writes that lose something.
+    pub has_loss_checks: bool,
     /// A deliberate bug, which the checks must find.
     pub bug: Option<Bug>,
 }
@@ -76,6 +78,7 @@ impl Default for Plan {
             workloads: Vec::new(),
             faults: Vec::new(),
             seconds: FAULT_SECONDS,
+            has_loss_checks: true,
             bug: None,
         }
     }

@@ -6,7 +6,9 @@
 //!    restore.
 //! 2. **No alarm ends as `recovered` while its chiller is still too warm.**
 //! 3. **After a repair all chillers are watched, the heartbeat resumes, and no further notifications are sent.**
+//! 4. **No record shrinks**, whatever the [`careless`] operator writes.
 
+mod careless;
 mod chiller;
 mod definitions;
 
@@ -25,7 +27,7 @@ use twin_wires::receiver::Receiver;
 pub use self::chiller::Probe;
 use self::chiller::{COLD, Chiller, Way};
 use crate::agent::Agent;
-use crate::escalations::delivery::{Routes, SPEEDUP};
+use crate::escalations::delivery::{LOSSES_OF_FAULTS, Routes, SPEEDUP};
 use crate::json::items;
 use crate::ledger::{check, note, settle, tally};
 use crate::mqtt::{Brokers, Publisher};
@@ -53,6 +55,8 @@ pub struct Options {
     pub has_clock_jumps: bool,
     /// Whether this is the only workload that causes problems in the stores.
     pub is_alone: bool,
+    /// Whether the nodes refuse losses. If not, nobody consents to a loss, and the twins' marks must keep the first law.
+    pub has_loss_checks: bool,
 }
 
 /// The workload's chillers, each of which sends readings continuously.
@@ -63,6 +67,7 @@ pub struct Chain {
     office: Mutex<Office>,
     spell: AtomicU32,
     is_measuring: AtomicBool,
+    careless: careless::Outcomes,
 }
 
 /// Installs the chillers, and starts the faults.
@@ -70,10 +75,11 @@ pub fn start(testbed: &'static Testbed, options: Options) {
     let chain = Chain::install(testbed, options);
     let has_mail_faults = random_bool(0.5);
     if has_mail_faults {
-        testbed.repeat(3000, || chain.options.routes.disturb(&testbed.office));
+        testbed.repeat(3000, || chain.options.routes.disturb(&chain.office()));
     }
 
     testbed.repeat(600, || chain.disturb());
+    testbed.repeat(1000, || chain.write_carelessly());
     testbed.repeat(2000, || chain.check_recoveries());
     testbed.add_phase(move || chain.spoil_all(has_mail_faults));
     chain.heal_at_end(testbed);
@@ -81,7 +87,7 @@ pub fn start(testbed: &'static Testbed, options: Options) {
 
 impl Chain {
     /// Installs two chillers per ingestion path, one monitored by a watch and one by a rule. Each store gets two
-    /// chillers with posted readings.
+    /// chillers with posted readings, and one that only the careless operator touches.
     ///
     /// Also registers a check that runs after a restore. The check drives every chiller's temperature past a limit and
     /// expects each chiller to be noticed.
@@ -99,11 +105,14 @@ impl Chain {
             chillers
                 .extend(testbed.stores.iter().map(|site| Chiller::new(name(&format!("{site}.")), site, Way::Posted)));
         }
+        chillers
+            .extend(testbed.stores.iter().map(|site| Chiller::new(format!("chiller-o-{site}."), site, Way::Posted)));
 
         let routes = options.routes;
         let office = testbed.office.clone().into();
-        let chain: &'static Self =
-            Box::leak(Box::new(Self { options, chillers, office, spell: 0.into(), is_measuring: true.into() }));
+        let chain =
+            Self { options, chillers, office, spell: 0.into(), is_measuring: true.into(), careless: <_>::default() };
+        let chain: &'static Self = Box::leak(Box::new(chain));
         let heartbeat = json!({"format": "heartbeat", "url": format!("http://{}/", routes.monitor.addr)});
         testbed.office.put("sinks/heartbeat", heartbeat);
         chain.repair();
@@ -122,7 +131,7 @@ impl Chain {
 
         testbed.after_restore(|restored| {
             *chain.office.lock() = restored.clone();
-            routes.repair(restored);
+            routes.repair(&chain.office());
             for sink in ["mail", "webhook"] {
                 drop(restored.call("POST", &format!("sinks/{sink}/resume"), Value::Null));
             }
@@ -140,8 +149,10 @@ impl Chain {
         });
     }
 
+    /// The office for deliberate mistakes and their repair.
     fn office(&self) -> Office {
-        self.office.lock().clone()
+        let office = self.office.lock();
+        if self.options.has_loss_checks { office.discarding(LOSSES_OF_FAULTS) } else { office.clone() }
     }
 
     fn named(&self, start: &str) -> &Chiller {
@@ -188,6 +199,7 @@ impl Chain {
         match random_range(0..12) {
             0..=1 => self.spoil(chiller),
             2 => *chiller.celsius.lock() = COLD,
+            _ if chiller.has_own_limit() => {}
             3..=5 => self.set_probe(&chiller.name, pick(&[Working, Working, Dead, Omitting, Garbling, Shorted, Odd])),
             6..=7 => {
                 let limit = |limit: Value| json!({"kind": "chiller", "limit": limit});
@@ -229,6 +241,8 @@ impl Chain {
         for definition in definitions::all() {
             office.put(definition.path, definition.body);
         }
+
+        self.repair_carelessness();
 
         for chiller in &self.chillers {
             *chiller.celsius.lock() = COLD;
@@ -302,6 +316,7 @@ impl Chain {
 
         let begun = Instant::now();
         let outcome = |chiller| {
+            let may_stop_heartbeat = may_stop_heartbeat || self.careless.may_have_cut_a_route.load(Relaxed);
             let has_stopped = || may_stop_heartbeat && self.options.routes.has_stopped(begun);
             self.known_alarm(chiller).or_else(|| has_stopped().then(|| "a stopped heartbeat".to_owned()))
         };

@@ -39,6 +39,11 @@ impl Office {
         Self { nodes: vec![self.nodes[node].clone()] }
     }
 
+    /// Returns an office whose writes accept these losses.
+    pub(crate) fn discarding(&self, kinds: &str) -> Self {
+        Self { nodes: self.nodes.iter().map(|node| node.discarding(kinds)).collect() }
+    }
+
     pub(crate) fn node_count(&self) -> usize {
         self.nodes.len()
     }

@@ -48,6 +48,9 @@ pub(super) struct Choices {
     /// The kinds of fault to inject, separated by commas [default: a random subset for each seed]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Let the nodes refuse no loss, to verify that the twins' marks catch it.
+    #[arg(long)]
+    without_loss_checks: bool,
     /// Inject a deliberate bug, to verify that the checks detect it.
     #[arg(long, value_name = "BUG")]
     pub(super) plant: Option<Bug>,
@@ -57,6 +60,7 @@ impl Choices {
     /// Generates a random plan with these choices applied. Must be called inside the simulation.
     pub(super) fn plan(self) -> Plan {
         let mut plan = Plan { seconds: self.seconds, bug: self.plant, ..Plan::random() };
+        plan.has_loss_checks = !self.without_loss_checks;
         if !self.workloads.is_empty() {
             plan.workloads.clone_from(&self.workloads);
             plan.workloads.sort();
@@ -81,6 +85,7 @@ impl Choices {
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
             .map(|(flag, value)| format!("--{flag}={value}"))
+            .chain(self.without_loss_checks.then(|| "--without-loss-checks".to_owned()))
             .collect()
     }
 }

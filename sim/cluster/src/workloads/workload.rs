@@ -97,6 +97,7 @@ fn coverage_options(world: &'static World) -> coverage::Options {
         agent: boxes::start_agent(world, &world.testbed.stores[0], "cold-room"),
         brokers: brokers(world),
         has_clock_jumps: world.plan.faults.contains(&Fault::ClockJump),
+        has_loss_checks: world.plan.has_loss_checks,
         is_alone: world.plan.workloads.iter().all(|other| matches!(other, Workload::Coverage | Workload::Backups)),
     }
 }

@@ -113,6 +113,7 @@ fn options(
             .collect::<Result<_, _>>()
             .map_err(anyhow::Error::msg)?,
         delivery_speedup: Some(plan.delivery_speedup),
+        skips_loss_checks: !plan.has_loss_checks,
         runner: RunnerCommand::on_thread(),
         ..NodeOptions::local(machine.folder())
     };

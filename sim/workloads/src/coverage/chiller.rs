@@ -89,6 +89,11 @@ impl Chiller {
         self.name.starts_with("chiller-w")
     }
 
+    /// Whether the chiller relies on its own limit, and belongs to the careless operator.
+    pub(super) fn has_own_limit(&self) -> bool {
+        self.name.starts_with("chiller-o")
+    }
+
     /// Sends one reading, subject to the probe's current fault.
     pub(super) fn measure(&self, office: &Office) -> anyhow::Result<()> {
         let id = self.id();

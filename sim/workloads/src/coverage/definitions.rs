@@ -91,7 +91,7 @@ pub(super) fn all() -> Vec<Definition> {
         definition(
             "policies/thaw",
             json!({
-                "alarms": of_watch.into_iter().chain(["thaw".to_owned()]).collect::<Vec<_>>(),
+                "alarms": of_watch.into_iter().chain(["thaw", "chiller-own.celsius.high"].map(str::to_owned)).collect::<Vec<_>>(),
                 "steps": [{"to": {"role": "manager"}}], "fallback": {"address": "office@chain.example"},
             }),
             vec![json!({"alarms": ["thwa"]})],

@@ -25,6 +25,8 @@ pub const SPEEDUP: u32 = 60;
 const SILENCE: Duration = Duration::from_secs(5);
 /// The time allowed for the heartbeat to resume once all cells are responding.
 const RECOVERY: Duration = Duration::from_secs(4);
+/// The losses that injected mistakes accept, so that they take effect.
+pub(crate) const LOSSES_OF_FAULTS: &str = "coverage,queues";
 /// Number of twins. Each twin's alarm opens when the twin is created.
 const TWINS: u32 = 12;
 const MAIL_SINKS: [&str; 2] = ["sinks/mail", "sinks/relay"];
@@ -124,7 +126,7 @@ fn role(people: &[&str]) -> Value {
 
 /// Defines the policy, and starts the alarms and the faults.
 pub fn start(testbed: &'static Testbed, routes: &'static Routes) {
-    let office = &testbed.office;
+    let office: &'static Office = Box::leak(Box::new(testbed.office.discarding(LOSSES_OF_FAULTS)));
     routes.repair(office);
     office.put("sinks/heartbeat", json!({"format": "heartbeat", "url": format!("http://{}/", routes.monitor.addr)}));
 

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use serde_json::json;
-use twin_sim_cluster::{Plan, back_up, scenario, start_chillers};
+use twin_sim_cluster::{Plan, Workload, back_up, scenario, start_chillers};
 use twin_workloads::coverage::Probe;
 
 /// The probes work, so only the typo in the restored template keeps the temperature from reaching the twins. The
@@ -77,4 +77,10 @@ fn a_probe_that_is_replaced_while_the_nodes_clock_is_ahead_is_recorded_once_the_
         // The clock stays slightly ahead, so that readings do not arrive with an age of zero.
         node.set_wall_clock(SystemTime::now() + Duration::from_millis(100));
     });
+}
+
+#[twin_sim_kernel::test]
+fn the_marks_alone_catch_a_careless_operator() {
+    let plan = Plan { nodes: 1, workloads: vec![Workload::Coverage], has_loss_checks: false, ..Plan::default() };
+    scenario(plan, |_| sleep(Duration::from_secs(15)));
 }
