@@ -12,7 +12,7 @@ use crate::numbers::{AttachmentNo, Boot, Seq};
 
 /// A violation of a document rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{message} (at {pointer:?})")]
+#[error("{message}{}", if pointer.is_empty() { String::new() } else { format!(" (at {pointer:?})") })]
 pub struct RuleViolation {
     /// Stable code: `depth`, `key`, `string-length`, `integer-range`, `number`, `nodes`, `not-an-object`, ...
     pub code: String,

@@ -82,7 +82,11 @@ fn a_limit_outside_its_range_is_refused_by_each_command_that_writes_it() {
 
     let change = r#"--where deviceId='store-2-fridge-1' --tags {"limit":80}"#;
     let preview = node.run(&format!("change start up {change} --dry-run"));
-    assert!(format!("{preview:?}").contains("80 is outside its limitRange"), "{preview:?}");
+    assert!(
+        format!("{preview:?}")
+            .contains("80 is outside its limitRange of 2 to 10; to allow that, add --discard coverage\\n"),
+        "{preview:?}"
+    );
     node.succeed(&format!("change start up {change} --discard coverage"));
     twin_testkit::blocking::wait_for(
         "the limit",

@@ -448,6 +448,11 @@ async fn ordinary_work_on_a_watched_fridge_meets_no_refusal() {
     admin.put("templates/fridge", own).expect(200);
 
     admin.put("sites/bonn", json!({"tags": {"locale": "de"}})).expect(201);
+    for (id, tags) in [("fridge-2", json!({})), ("fridge-3", json!({"limit": 3}))] {
+        put(admin, &format!("twins/{id}"), &json!({"site": "kassel", "tags": tags}));
+        chain.post(json!({"id": id, "t": 2.5}));
+    }
+    assert_eq!(admin.post("twins/fridge-1/replace", json!({"by": "fridge-3"})).problem(409), "device-in-use");
     admin.post("twins/fridge-1/replace", json!({"by": "fridge-2"})).expect(200);
     admin.post("twins/fridge-2/move", json!({"site": "bonn", "keepDesired": true})).expect(200);
     put(admin, "twins/label", &json!({"site": "bonn", "tags": {"sku": 1}}));

@@ -125,7 +125,10 @@ impl Preview {
                 let diff = |(section, diff): (&str, &Option<SectionDiff>)| {
                     diff.as_ref().map(|diff| format!("{section} {} -> {}", diff.before, diff.patch))
                 };
-                for effect in [("tags", tags), ("desired", desired)].into_iter().filter_map(diff).chain(reason.clone())
+                for effect in [("tags", tags), ("desired", desired)]
+                    .into_iter()
+                    .filter_map(diff)
+                    .chain(reason.as_deref().map(crate::failure::with_flags))
                 {
                     table.row([device_id.clone(), effect]);
                 }

@@ -67,7 +67,13 @@ pub(super) fn one(client: &Client, output: ResultPrinter, id: &str, by_site: boo
     let mut late = TextTable::new(&["LATE", "SITE", "GATEWAY", "STATE", "REASON"]);
     for twin in twins {
         let gateway = twin.gateway.unwrap_or_else(|| "-".to_owned());
-        late.row([twin.device_id, twin.site, gateway, twin.state, twin.reason.unwrap_or_default()]);
+        late.row([
+            twin.device_id,
+            twin.site,
+            gateway,
+            twin.state,
+            crate::failure::with_flags(&twin.reason.unwrap_or_default()),
+        ]);
     }
     output::text(&format!("\n{}", late.render()))
 }

@@ -101,8 +101,16 @@ fn rule_edit_that_leaves_fridge_unwatched_needs_confirmation_and_is_shown() {
     browser.press("Save");
     browser.shows("1 twin would lose rule warm");
     assert_eq!(client.definition(DefinitionKind::Rule, "warm").unwrap().unwrap().revision, stored.revision);
-    browser.press("Save anyway");
+    browser.press("Continue anyway");
     browser.shows("Saved rule warm");
+
+    // The form must not overwrite an edit that somebody else has made since.
+    let mut other = rule("tags.limit");
+    other["for"] = "1s".into();
+    client.put_definition(DefinitionKind::Rule, "warm", &other).unwrap();
+    browser.press("Save");
+    browser.shows("Somebody has changed this rule");
+
     browser.open(&format!("{url}/#/store/kassel"));
     browser.follow("Unwatched: 1");
     browser.shows("that are unwatched");

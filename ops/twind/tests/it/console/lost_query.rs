@@ -33,7 +33,7 @@ fn a_query_without_a_response_runs_again_only_after_a_reload() {
 fn stores_are_not_called_healthy_while_their_readings_are_unknown_and_scans_do_not_pile_up() {
     let Some(browser) = Browser::start() else { return };
     let node = Twind::temporary();
-    let template = json!({"id": "meter-*", "properties": {"level": {"max": 8}}});
+    let template = json!({"id": "meter-*", "properties": {"level": {"max": 8, "watch": false}}});
     node.expect(201, "PUT", "templates/meter", Some(template));
     node.expect(201, "PUT", "twins/lamp", Some(json!({})));
     sign_in_by_link(&browser, &node, &node.token);

@@ -36,8 +36,6 @@ pub struct LimitTag {
     pub is_max: bool,
     /// The values that may be set without the scope `operate`.
     pub range: Option<RangeInclusive<f64>>,
-    /// Whether the template has a fixed limit that applies to twins without the tag.
-    pub has_default: bool,
 }
 
 pub(super) const fn number(value: Scalar<'_>) -> Option<f64> {
@@ -69,7 +67,6 @@ impl LimitTag {
                 tag: tag.to_owned(),
                 is_max,
                 range: range.clone(),
-                has_default: description.get(if is_max { "max" } else { "min" }).is_some(),
             }));
         }
         if range.is_some() && limits.is_empty() {

@@ -4,8 +4,7 @@
 //! twin's last acknowledged write. The copy either creates the new twin or requires that the old twin is unchanged, so
 //! a slow request cannot undo a faster, concurrent request.
 
-use twin_automation::HeldValue;
-use twin_automation::InitialValues;
+use twin_automation::{APPLIED_TAG, HeldValue, InitialValues};
 use twin_core::command::TwinCommand;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
@@ -120,10 +119,12 @@ impl Replacement {
     }
 
     fn in_other_site(&self, old: &Snapshot) -> HttpProblem {
-        let detail = format!(
-            "device {} belongs to another site than {}: move it to site {} first",
-            self.new, self.old, old.site
-        );
+        let remedy = if self.final_site.is_some() {
+            "choose a free id".to_owned()
+        } else {
+            format!("move it to site {} first", old.site)
+        };
+        let detail = format!("device {} belongs to another site than {}: {remedy}", self.new, self.old);
         conflict("other-site", detail)
     }
 
@@ -131,10 +132,18 @@ impl Replacement {
         if new.site != old.site {
             return Err(self.in_other_site(old));
         }
+
+        // A new probe may report before it takes the old one's place, but it has no settings of its own yet.
+        let own_tags = InitialValues::beyond(&new.tags, &new.initial.tags);
+        let loses_tag = own_tags
+            .iter()
+            .any(|(name, value)| ![MODEL, APPLIED_TAG].contains(&&**name) && old.tags.get(name) != Some(value));
+
         let sign = match store.limit_only_of(new, old)? {
             _ if self.is_forced => return Ok(()),
             Some(property) => format!("a limit for {property}, unlike {}", old.id),
             None if new.has_own_desired() => "desired properties".to_owned(),
+            None if loses_tag && !new.marked.is_empty() => "watched readings and tags of its own".to_owned(),
             None => return Ok(()),
         };
         let detail =
