@@ -102,7 +102,7 @@ export function editor(collection, edited, reload, hasOthers) {
     try {
       if (event.submitter === test) return result.append(h('span', testResult(await ask('POST', `${address}/test`, body, TEST_TIMEOUT_MS))));
       result.textContent = 'Checking devices…';
-      const saved = await editDefinition('PUT', address, own?.name === name.value ? own.revision : undefined, body).finally(() => result.textContent = '');
+      const saved = await editDefinition('PUT', address, own?.name === name.value ? own?.revision : undefined, body).finally(() => result.textContent = '');
       const { secret, readings, send, format, warnings = [] } = own = saved;
       fields?.saved();
       const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';

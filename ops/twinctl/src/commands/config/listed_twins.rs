@@ -57,7 +57,7 @@ impl ListedTwins {
     pub(super) fn shortened_by(&self, cell: &str, twin: &TwinId, field: &ListField) -> Option<&str> {
         let section = self.0.get(twin)?.section(field);
         let held = field.path.keys().iter().try_fold(section, |value, key| value.as_object()?.get(key))?.as_str()?;
-        let number = |text: &str| text.replace(',', ".").parse::<f64>().ok();
+        let number = |text: &str| text.replace(',', ".").parse().ok().map(f64::to_bits);
         (cell.len() < held.len() && number(cell)? == number(held)?).then_some(held)
     }
 }
