@@ -143,5 +143,8 @@ async fn config_preview_warns_of_lost_readings_and_of_series_steps_that_span_mid
         let tested = admin.post("config:test", draft).expect(200).json();
         assert!(tested["losesReadings"] == is_loss && tested["warnings"].to_string().contains(warning), "{tested}");
     }
+
+    admin.put("sites/s", json!({"timeZone": "Asia/Kolkata"})).expect(201);
+    assert!(admin.put("series/t", series("P60D")).expect(200).text().contains("span midnight"));
     world.node.shutdown().await;
 }
