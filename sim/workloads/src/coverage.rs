@@ -55,7 +55,8 @@ pub struct Options {
     pub has_clock_jumps: bool,
     /// Whether this is the only workload that causes problems in the stores.
     pub is_alone: bool,
-    /// Whether the nodes refuse losses. If not, nobody consents to a loss, and the twins' marks must keep the first law.
+    /// Whether the nodes refuse losses. If not, nobody consents to a loss, and the twins' marks must keep the first
+    /// law.
     pub has_loss_checks: bool,
 }
 

@@ -79,8 +79,8 @@ fn type_of(cells: &[(u64, &NumberCell<'_>)]) -> Option<ColumnType> {
 }
 
 impl Table {
-    /// The type of column `at` according to the values that the listed twins hold in `field`, as in a price list. `None`
-    /// if they hold none, or a mix.
+    /// The type of column `at` according to the values that the listed twins hold in `field`, as in a price list.
+    /// `None` if they hold none, or a mix.
     ///
     /// # Errors
     /// The column's dates are not written like the twins', and cannot be converted.

@@ -59,8 +59,8 @@ impl Client {
         Self { retry_for, retries_only_handovers: true, ..self.clone() }
     }
 
-    /// Returns a client whose writes accept these losses, such as `coverage,readings`. Other clients' writes are refused
-    /// with `loses-KIND` if they would lose something.
+    /// Returns a client whose writes accept these losses, such as `coverage,readings`. Other clients' writes are
+    /// refused with `loses-KIND` if they would lose something.
     pub fn discarding(&self, kinds: &str) -> Self {
         Self { discard: Some(kinds.into()), ..self.clone() }
     }

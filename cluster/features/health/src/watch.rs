@@ -108,7 +108,8 @@ impl Watch {
         }
     }
 
-    /// Opens the alarm of a site that a recovery has emptied. Only a person ends it, since no twin is left to show a fault.
+    /// Opens the alarm of a site that a recovery has emptied. Only a person ends it, since no twin is left to show a
+    /// fault.
     async fn report_emptied(&self, site: &SiteId) -> Result<(), Refusal> {
         let cell = &self.health.cell;
         let automation = cell.feature::<Automation>();

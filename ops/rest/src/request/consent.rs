@@ -6,8 +6,8 @@ use twin_core::loss::{Consent, LossKind};
 use super::problem::HttpProblem;
 use super::query::{QueryParameters, parameters};
 
-/// `discard` lists the accepted kinds of loss. `checked` is the revision at which `config:test` checked the plan that the
-/// request belongs to.
+/// `discard` lists the accepted kinds of loss. `checked` is the revision at which `config:test` checked the plan that
+/// the request belongs to.
 pub(crate) const CONSENT_PARAMETERS: [&str; 2] = ["discard", "checked"];
 
 /// Parses a request's consent, and stores it for [`consent`].

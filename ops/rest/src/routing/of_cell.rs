@@ -165,8 +165,8 @@ async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceReques
     Ok(cell.unwrap_or(FIRST_CELL))
 }
 
-/// Refuses to forward an operator's write that may lose something to a leader of an earlier release, which would not check
-/// it.
+/// Refuses to forward an operator's write that may lose something to a leader of an earlier release, which would not
+/// check it.
 pub(crate) async fn check_leaders_release(
     rest: &Data<RestState>,
     route: &Route,

@@ -1,5 +1,5 @@
-//! Tests the refusal of ineffective parts of a folder, and the warnings about typos and about manual edits that applying
-//! the folder would revert.
+//! Tests the refusal of ineffective parts of a folder, and the warnings about typos and about manual edits that
+//! applying the folder would revert.
 
 use std::fs;
 

@@ -44,8 +44,8 @@ pub(super) fn calibrate_direct_report(command: &mut TwinCommand, twin: &Twin) {
     }
 }
 
-/// Adds the offsets to the properties in `value`, which is written at `path`. As in a message, a property may be inside a
-/// Plug and Play component.
+/// Adds the offsets to the properties in `value`, which is written at `path`. As in a message, a property may be inside
+/// a Plug and Play component.
 fn add_offsets(offsets: &Offsets, path: &Path, value: &mut Value) {
     match (path.keys(), &mut *value) {
         ([] | [_], Value::Object(members)) if !offsets.0.is_empty() => {

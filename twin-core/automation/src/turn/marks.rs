@@ -37,8 +37,8 @@ record! {
         pub(crate) path: Path,
         /// The template of the limit.
         pub(crate) template: DefinitionName,
-        /// The start of the series' current step, and when its first reading arrived. The site's clock shows the value's
-        /// age even if the wall clock was set back.
+        /// The start of the series' current step, and when its first reading arrived. The site's clock shows the
+        /// value's age even if the wall clock was set back.
         pub(crate) step: Option<(i64, SiteTime)>,
     }
 }

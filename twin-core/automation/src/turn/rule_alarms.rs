@@ -109,8 +109,8 @@ impl Rules<'_> {
     }
 }
 
-/// Returns true if the maps of the twin's box have changed since the rule's alarm opened. Another register or scale gives
-/// other readings of the same temperature.
+/// Returns true if the maps of the twin's box have changed since the rule's alarm opened. Another register or scale
+/// gives other readings of the same temperature.
 fn has_new_maps(turn: &Turn<'_, '_>, rule: &Rule) -> bool {
     let changed_at = || turn.environment.maps_changed_at(turn.hooked.twin().last_gateway()?);
     let open = turn.open_alarm_at(AlarmSource::Rule, rule.name.as_str());

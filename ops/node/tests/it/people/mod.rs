@@ -11,6 +11,7 @@ mod record;
 mod record_model;
 mod rights;
 mod sign_in;
+mod slips;
 
 use serde_json::{Value, json};
 use twin_wires::mailbox::{Mail, Mailbox};

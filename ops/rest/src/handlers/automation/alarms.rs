@@ -115,7 +115,8 @@ pub(crate) struct AlarmBody<'a> {
     details: &'a Value,
     /// Whether `details` is null because it exceeded 256 bytes.
     details_cut: bool,
-    /// For each property in `details` that was beyond a limit when the alarm opened, that limit. Absent if there is none.
+    /// For each property in `details` that was beyond a limit when the alarm opened, that limit. Absent if there is
+    /// none.
     #[serde(skip_serializing_if = "Members::is_empty")]
     #[schema(value_type = std::collections::BTreeMap<String, f64>, required = false)]
     limits: &'a Members,

@@ -330,8 +330,8 @@ pub(super) async fn store(
     })
 }
 
-/// Checks an edit for losses, and commits it. Without a `body`, the edit is a deletion. Returns the check, the result of
-/// `commit`, and the check's warnings.
+/// Checks an edit for losses, and commits it. Without a `body`, the edit is a deletion. Returns the check, the result
+/// of `commit`, and the check's warnings.
 async fn edit<'a, T>(
     request: &HttpRequest,
     rest: &'a RestState,

@@ -1,5 +1,5 @@
-//! The values of the twins that a table of devices has created. They show how a table was meant, after a spreadsheet has
-//! respelled its cells.
+//! The values of the twins that a table of devices has created. They show how a table was meant, after a spreadsheet
+//! has respelled its cells.
 
 use std::collections::BTreeMap;
 

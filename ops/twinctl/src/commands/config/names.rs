@@ -154,8 +154,8 @@ impl Names {
         Some(format!("no condition compares {name} with {text:?}; did you mean {meant:?}?"))
     }
 
-    /// Whether a warning from this module is certain, or guesses a typo in a limit's tag or an offset. With such a typo,
-    /// devices would silently fall back to their template's limit, or lose their calibration.
+    /// Whether a warning from this module is certain, or guesses a typo in a limit's tag or an offset. With such a
+    /// typo, devices would silently fall back to their template's limit, or lose their calibration.
     pub(super) fn is_fatal(&self, warning: &str) -> bool {
         let Some((_, meant)) = warning.strip_suffix('?').and_then(|guess| guess.rsplit_once("did you mean ")) else {
             return true;

@@ -31,8 +31,8 @@ const KINDS: [(DefinitionKind, &str); 4] = [
 /// Definitions by kind and name.
 pub(super) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
-/// Adds to a plan the steps that set editable properties. Reports ineffective definitions, and sites that lack a tag which
-/// their templates read, as problems.
+/// Adds to a plan the steps that set editable properties. Reports ineffective definitions, and sites that lack a tag
+/// which their templates read, as problems.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,

@@ -75,7 +75,8 @@ pub(in crate::commands) fn test(client: &Client, body: Value) -> Result<ConfigTe
         .read()
 }
 
-/// Fails unless the active node checks writes for losses, as `twinctl` relies on it. Returns the test of an empty folder.
+/// Fails unless the active node checks writes for losses, as `twinctl` relies on it. Returns the test of an empty
+/// folder.
 pub(in crate::commands) fn require_checks(client: &Client) -> Result<ConfigTest, CommandError> {
     Some(test(client, json!({}))?).filter(|tested| tested.revision.is_some()).ok_or_else(|| {
         CommandError::NotApplied(format!(

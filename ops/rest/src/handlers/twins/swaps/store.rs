@@ -139,8 +139,8 @@ pub(super) trait TwinStore {
     /// Fails if the filters or the document rules would refuse `command`, which creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
 
-    /// Fails if `new` would lose a limit of `old` without the caller's consent, or would get a limit that the caller may
-    /// not set.
+    /// Fails if `new` would lose a limit of `old` without the caller's consent, or would get a limit that the caller
+    /// may not set.
     fn check_successor(&self, old: &Snapshot, new: SwappedTwin<'_>) -> Result<(), HttpProblem>;
 
     /// Names a property that has a binding limit for `new`, but not for `old`.
