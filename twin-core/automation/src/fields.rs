@@ -66,6 +66,11 @@ impl<'a> TwinFields<'a> {
         self.replaces().is_some() || self.applied("was").is_some()
     }
 
+    /// Whether a table of devices is putting the twin in another's place. It may still have the former probe's offset.
+    pub(crate) fn is_taking_over(self) -> bool {
+        self.applied("isMoving").or_else(|| self.applied("movedTo")).is_some()
+    }
+
     /// Whether the device's row was removed from a table of devices.
     pub(crate) fn is_retired(self) -> bool {
         matches!((self.applied("removed"), self.ids()), (Some(Scalar::Text(id)), Some(ids)) if id == ids.twin)

@@ -73,7 +73,11 @@ fn all_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
 
     // After a device's row is removed and the removal is confirmed, the device's twin does not count as a lapse.
     edit("devices.csv", "store-1,fridge-1,Dairy fridge,,cold,3,fridge,,,\n", "");
-    assert!(apply(1).contains("its box would stop polling it"));
+    let refused = example.apply("");
+    assert!(
+        !refused.status.success() && format!("{refused:?}").contains("its box would stop polling it"),
+        "{refused:?}"
+    );
     assert!(example.apply("--discard coverage").status.success());
     let pairs = || chain.run("coverage --all --site store-1");
     wait_for("the fridge to leave coverage", pairs, |pairs| !pairs.contains("store-1-fridge-1"));

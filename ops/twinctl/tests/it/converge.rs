@@ -151,6 +151,8 @@ fn an_offset_is_kept_for_its_probe_but_not_for_a_new_one() {
     edit(&node, "devices.csv", calibrated, FISH);
     node.fail(APPLY, 1, "would lose its calibration offset");
 
+    node.succeed("twin put store-2-fridge-2 --site store-2");
+    node.post("templates/probe/messages", json!({"id": "store-2-fridge-2", "t": 4}));
     edit(&node, "devices.csv", FISH, "store-2,fridge-2,Fish fridge,5,cold,3,fridge,,store-2-fridge-1");
     node.succeed(APPLY);
 }

@@ -54,8 +54,8 @@ pub(super) async fn warnings(
         }
         DefinitionKind::Series => {
             let definitions = Definitions::compile(&rest.cluster.automation().of_all_sites()?.stored_definitions()?)?;
-            let directory = people.directory()?;
-            let zones = directory.sites().iter().map(|(_, profile)| profile.time_zone.as_deref().unwrap_or("UTC"));
+            let profiles = rest.cluster.cell()?.feature_context().site_profiles().all()?;
+            let zones = profiles.iter().map(|(_, profile)| profile.time_zone.as_deref().unwrap_or("UTC"));
             let series = definitions.kept_series().find(|(name, ..)| **name == definition.name);
             let zones: BTreeSet<&str> = zones.collect();
             series.and_then(|series| midnight_step_warning(series, zones, rest.clock.wall())).into_iter().collect()

@@ -64,8 +64,7 @@ impl LimitChange<'_> {
 
         let offset = Path::from_keys([APPLIED_TAG, "offset", old.property.path.keys().last()?]);
         let [had_offset, has_offset] = [before, after].map(|twin| twin.section(SectionKind::Tags, &offset).is_some());
-        // An offset belongs to one probe, so a successor that has not reported has none to lose.
-        if had_offset && !has_offset && before.section(SectionKind::Reported, &old.property.path).is_some() {
+        if had_offset && !has_offset && !before.is_taking_over() {
             return Some(format!("{name} would lose its calibration offset"));
         }
 
