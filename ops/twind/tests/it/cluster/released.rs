@@ -205,8 +205,21 @@ fn a_released_leader_moves_a_site_with_the_series_that_an_upgraded_leader_began(
     cluster.restart_as(0, program());
     wait_for("replicas are repaired", || cluster.get("cells:balance"), |balance| balance["movesReplicas"] == true);
 
+    // The released leader would not check an edit for losses, so neither an upgraded node nor `twinctl` sends it one.
+    let [upgraded, _, leader] = [0, 1, 2].map(|at| cluster.three.members[at].process());
+    assert_eq!(answer(upgraded, "DELETE", "rules/fan", None).1["code"], "nodes-too-old");
+    assert_eq!(answer(upgraded, "PUT", "twins/label", Some(json!({"desired": {"price": 1}}))).0 / 100, 2);
+    let said = twinctl(cluster.three.folder.path(), leader, &["rule", "delete", "fan"]);
+    assert!(said.contains("runs an earlier release"), "{said}");
+
     cluster.activate("n1");
     cluster.put("series/t", json!({"path": "properties.reported.temperature", "keep": "365d", "decimals": 1}));
+    let mut delete = Command::new(released.join("twinctl"));
+    delete.args(["series", "delete", "t", "--yes", "--url", cluster.three.any().ready["http"].as_str().unwrap()]);
+    delete.arg("--token-file").arg(cluster.three.members[0].data_dir.join("admin.token"));
+    let is_refused = |ended: &std::process::Output| String::from_utf8_lossy(&ended.stderr).contains("loses-readings");
+    wait_for("the released twinctl is refused", || delete.output().unwrap(), is_refused);
+
     cluster.add_cell();
     let folder = tempfile::tempdir().unwrap();
     let _agent = cluster.start_agent(&released, folder.path());
