@@ -49,6 +49,8 @@ impl GatewayFiles {
 }
 
 async fn report(gateway: &Gateway, label: &TwinId, by: &str) -> bool {
+    // A report that is over ten seconds old when the gateway connects causes no takeover, and would wait for ever.
+    twin_testkit::blocking::wait_for("the gateway connects", || gateway.status().connected, |is_up| *is_up);
     let receipt = gateway.report(label, &json!({ "by": by })).await.unwrap();
     tokio::time::timeout(TIMEOUT, receipt.acked()).await.expect("an ack or a refusal in time").is_ok()
 }
