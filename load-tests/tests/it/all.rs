@@ -89,7 +89,7 @@ fn behaviours_commit_turns_in_both_languages() {
 fn alarms_and_readings_reach_their_receiver() {
     let (_, report) = tiny("U1,U5");
     for (scenario, name) in
-        [("U1", "report to webhook, p99"), ("U1", "readings delivered"), ("U5", "one audit without pauses")]
+        [("U1", "report to webhook, p99"), ("U1", "readings delivered"), ("U5", "preview without an edit")]
     {
         assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
     }

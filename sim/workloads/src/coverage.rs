@@ -6,7 +6,7 @@
 //!    restore.
 //! 2. **No alarm ends as `recovered` while its chiller is still too warm.**
 //! 3. **After a repair all chillers are watched, the heartbeat resumes, and no further notifications are sent.**
-//! 4. **No record shrinks**, whatever the [`careless`] operator writes.
+//! 4. **No record shrinks**, whatever the careless operator writes.
 
 mod careless;
 mod chiller;

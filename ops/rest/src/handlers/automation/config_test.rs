@@ -156,6 +156,7 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
         "effects",
         &["siteTags", "removedGateways", "removedDefinitions", "enableCoverage", "twins"],
     )?;
+    body.flag("enableCoverage")?;
 
     let definition = |text: &str| {
         let (collection, name) = text.split_once('/')?;
