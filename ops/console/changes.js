@@ -1,11 +1,10 @@
 // All changes of many devices, and a new one.
-import { Refusal, ask, get, may } from './node.js';
+import { Refusal, ask, get, may, startChange } from './node.js';
 import { bySite } from './ask.js';
 import { stateOf } from './change.js';
 import { firmwareButton } from './firmware.js';
 import { badge, counted, enable, h, link, many, percent, section, setText, table, to, when } from './parts.js';
 import { previewParts } from './preview.js';
-import { isPrice, jumpConfirmation } from './price-check.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 import { namesContent, waveGates } from './wave-gates.js';
@@ -65,10 +64,9 @@ function beginning(query) {
         };
         const preview = await ask('POST', '/changes:preview', plan, PREVIEW_TIMEOUT_MS);
         begin.hidden = !preview.twins;
-        return found.replaceChildren(h('div', previewParts(preview), hasWaves && gates.summary(namesContent(desired)), gates.startLine(),
-          isPrice(patch.value) && jumpConfirmation(preview)));
+        return found.replaceChildren(h('div', previewParts(preview), hasWaves && gates.summary(namesContent(desired)), gates.startLine()));
       }
-      await ask('POST', '/changes', plan);
+      await startChange(plan);
       location.hash = to('change', id.value);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;

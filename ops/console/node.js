@@ -113,6 +113,9 @@ export const patchIfMatch = (path, etag, body) => send('PATCH', `api/v1${path}`,
 /** A PUT that fails with 412 if the twin exists. @param {string} path @param {unknown} body */
 export const create = (path, body) => send('PUT', `api/v1${path}`, { ...authentication(secret), 'If-None-Match': '*' }, body);
 
+/** Starts a change. Fails with 412 if a change with its id has started already. @param {object} plan */
+export const startChange = plan => send('POST', 'api/v1/changes', { ...authentication(secret), 'If-None-Match': '*' }, plan, EDIT_TIMEOUT_MS);
+
 /** Edits or deletes a definition. Fails with 412 unless it has this revision, or, without one, does not exist. @param {string} method @param {string} path @param {number | undefined} revision @param {unknown} [body] */
 export const editDefinition = (method, path, revision, body) =>
   send(method, `api/v1${path}`, { ...authentication(secret), ...revision ? { 'If-Match': `"${revision}"` } : { 'If-None-Match': '*' } }, body, EDIT_TIMEOUT_MS);

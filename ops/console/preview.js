@@ -19,6 +19,7 @@ export function previewParts(preview) {
   if (!twins) return [warnings, h('p', 'No matching devices.', suggestion && [' Numbers and strings never match each other: ', h('code', suggestion.where), ` matches ${many(suggestion.twins, 'device')}.`])];
   return [
     warnings,
+    preview.pause && h('p', { class: 'wrong' }, `It will pause before its first write: ${preview.pause}.`),
     h('p', `This change affects ${size(preview)}.`, unchanged > 0 && ` Already up to date: ${count(unchanged)}.`),
     waves.length > 1 && h('ol', { 'aria-label': 'Waves' }, waves.map(wave => h('li', wave.twins ? size(wave) : 'No devices in this wave'))),
     refused > 0 && h('p', { class: 'wrong' }, `${many(refused, 'device')} would be skipped because the change is invalid for them. Example: ${refusals[0].deviceId}: ${refusals[0].reason}`),

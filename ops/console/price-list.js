@@ -1,9 +1,8 @@
 // A new change from a price list. The node reads the file.
 import { remember, remembered } from './list-memory.js';
-import { Refusal, ask, path } from './node.js';
+import { Refusal, ask, path, startChange } from './node.js';
 import { h, many, setText, table, to } from './parts.js';
 import { previewParts } from './preview.js';
-import { jumpConfirmation } from './price-check.js';
 import { waveGates } from './wave-gates.js';
 
 const FILE_MIB_MAX = 128;
@@ -77,13 +76,13 @@ export function priceListForm(rule) {
       h('p', { class: 'wrong' }, `${property} is a new property, which none of these devices has. Check the column's header.`));
     hasContent = Boolean(report.namesContent);
     found.replaceChildren(h('div', isRemembered(report) && h('p', 'The options are those of the last list with these columns.'), columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview), pace.value === 'waves' && gates.summary(hasContent),
-      gates.startLine(), jumpConfirmation(report.preview)], faults(report)));
+      gates.startLine()], faults(report)));
     skipped = report.refused;
     begin.textContent = skipped ? 'Start without these lines' : 'Start rollout';
     begin.hidden = !report.preview.twins;
   };
   const send = async () => {
-    await ask('POST', '/changes', { id: id.value, list: true, ...gates.start(), ...pace.value === 'waves' && { waves: waves(), ...rule, ...gates.members(hasContent) } });
+    await startChange({ id: id.value, list: true, ...gates.start(), ...pace.value === 'waves' && { waves: waves(), ...rule, ...gates.members(hasContent) } });
     /** @type {ListReport} */
     const report = await ask('PUT', path`/changes/${id.value}/list` + query(), content, UPLOAD_TIMEOUT_MS);
     if (report.problems.length || report.refused > skipped) return found.replaceChildren(h('div', h('p', 'Devices have changed since the preview. Nothing was started.'), faults(report)));

@@ -35,7 +35,7 @@ const filters = new Map(/** @type {[string, Filter][]} */ ([
   ['unapplied', { says: 'are out of sync', fits: twin => convergence(twin).some(({ state }) => waits(state)) }],
   ['late', { says: 'have been out of sync for more than 15 minutes', fits: (twin, now) => convergence(twin).some(({ state, pointer }) => waits(state) && now - setAt(twin, pointer) > LATE_AFTER_MS) }],
   ['rejected', { says: 'rejected a value', fits: twin => convergence(twin).some(({ state }) => state === 'rejected') }],
-  ['held', { says: 'keep values that are newer than the restored backup', and: () => 'held = true' }],
+  ['held', { says: 'keep values that may be newer than the cluster’s', and: () => 'held = true' }],
   ['offline', { says: 'are offline', fits: twin => twin.availability?.state === 'offline' || !isOnline(twin) && !!twin.lastActivityTime }],
   ['faulty', { says: 'have a sensor fault', fits: ({ availability }) => availability?.state !== 'offline' && !!availability?.unknown }],
   ['unwatched', { says: 'are unwatched', and: lapses => `deviceId IN [${['', ...unwatchedIds(lapses).slice(0, UNWATCHED_LISTED_MAX)].map(literal)}]` }],

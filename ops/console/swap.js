@@ -61,7 +61,7 @@ function moveForm(id, again) {
     const wrong = keep.checked ? '' : fault(desired.value);
     if (wrong) return wrong;
     const body = { site: site.value.trim(), ...keep.checked ? { keepDesired: true } : { desired: JSON.parse(desired.value) } };
-    return [`${id} moves to ${body.site}${keep.checked ? ' with its present prices' : ''}. Its history, alarms and reminders are deleted.`, async () => {
+    return [`${id} moves to ${body.site}${keep.checked ? ' with its present prices' : ''}. Its alarms and reminders are deleted.`, async () => {
       const { moved } = await ask('POST', path`/twins/${id}/move`, body);
       say(moved ? `Moved to ${body.site}.` : `Already in ${body.site}; nothing was changed.`);
       again();

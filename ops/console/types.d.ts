@@ -166,7 +166,7 @@ export type Change = {
 type PreviewedTwin = { deviceId: string } & Record<'tags' | 'desired', { before: Section; patch: Section } | null>;
 export type ChangePreview = {
   twins: number; sites: number; waves: { twins: number; sites: number }[]; unchanged: number; refused: number; refusals: { deviceId: string; reason: string }[];
-  examples: PreviewedTwin[]; largest: PreviewedTwin[]; suggestion: { where: string; twins: number } | null; warnings?: string[];
+  examples: PreviewedTwin[]; largest: PreviewedTwin[]; suggestion: { where: string; twins: number } | null; pause?: string; warnings?: string[];
 };
 type ListProblem = { line: number | null; column: string | null; detail: string; options: { name: string; value: string }[] };
 export type ListReport = {

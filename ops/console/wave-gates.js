@@ -20,7 +20,7 @@ export function waveGates(prefix, pace) {
       h('label', { for: start.id }, 'Start time (your local time; empty: now)'), start],
     /** The member for the start time. */
     start: () => start.value ? { startAt: new Date(start.value).toISOString() } : {},
-    startLine: () => start.value && h('p', new Date(start.value) > new Date() ? `It starts at ${when(start.value)}.` : h('mark', 'The start time has passed, so it starts at once.')),
+    startLine: () => start.value && h('p', new Date(start.value) > new Date() ? `It starts at ${when(start.value)}.` : h('mark', 'The start time has passed.')),
     /** The members of the request that starts the change. @param {boolean} hasContent */
     members: hasContent => ({ ...minutes(hasContent) > 0 && { soak: `PT${minutes(hasContent)}M` }, ...approve.checked && { approve: true } }),
     /** The lines of the preview. @param {boolean} hasContent */

@@ -115,10 +115,9 @@ pub(crate) struct RestoreArgs {
     /// that restore, plus 1 [default: the backup's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
-    /// Let devices keep desired values, such as prices, that are newer than those in the backup, until you run
-    /// `twinctl device release` (recommended)
-    #[arg(long)]
-    pub(crate) hold: bool,
+    /// Has no effect: a restore always holds devices.
+    #[arg(long = "hold", hide = true)]
+    _hold: bool,
     #[command(flatten)]
     pub(crate) state_key: StateKeyArgs,
 }

@@ -59,5 +59,8 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
         options.to.display(),
         options.from.display()
     );
+    eprintln!(
+        "devices keep values that are newer than this node's: send the latest prices again, then run `twinctl device release --all`"
+    );
     Ok(())
 }

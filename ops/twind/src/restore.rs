@@ -19,7 +19,6 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
         from: args.from.clone(),
         data_dir: args.data_dir.clone(),
         lineage: args.lineage,
-        hold: args.hold,
         key: args.state_key.key()?,
         encrypt_state: args.state_key.encrypt_state,
     };
@@ -79,16 +78,11 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
 }
 
 fn next_steps(args: &RestoreArgs, taken_at: &str) -> String {
-    let prices = if args.hold {
-        "Devices keep their newer values until you then run `twinctl device release --all`"
-    } else {
-        "Devices return to the backup's values as soon as they connect; to prevent that, restore with --hold"
-    };
     format!(
         "Everything after {taken_at} is lost. Start the node, and then, with the new admin token in {}:
   1. Resume the sinks (`twinctl sink list`, `twinctl sink resume NAME`). Until then nobody is notified of alarms.
   2. Check the mutes, which are as of the backup.
-  3. Send the later price lists and settings again. {prices}.
+  3. Send the later price lists and settings again. Devices keep their newer values until you then run `twinctl device release --all`.
   4. Accept the boxes that enrolled later (`twinctl gateway accept`), and repeat later revocations, registrations, replacements and moves.
   5. Run `twinctl doctor`.",
         args.data_dir.join(TOKEN_FILE).display()

@@ -19,23 +19,23 @@ pub fn start(testbed: &'static Testbed) {
         for shelf in 0..SHELVES_PER_STORE {
             office.put(
                 &format!("twins/shelf-{store}-{shelf}"),
-                json!({"site": store, "tags": {"kind": "shelf"}, "desired": {"price": 0}}),
+                json!({"site": store, "tags": {"kind": "shelf"}, "desired": {"price": 1000}}),
             );
         }
     }
 
-    let mut price = 0;
+    let mut price = 1000;
     testbed.repeat(2000, move || {
         price += 1;
         let before = shelves(office);
         let id = format!("price-{price}");
 
-        // No device applies the change, so a change with a `next` rule halts after its first wave.
+        // No device applies the change, so by default it halts after its first wave.
         let halts = testbed.stores.len() > 1 && random_bool(0.3);
         let mut plan = json!({"id": id, "where": "tags.kind = 'shelf'", "desired": {"price": price}, "settle": "PT1S"});
         plan["waves"] = json!([{"sites": [testbed.stores[0]]}, {"percent": 100}]);
-        if halts {
-            plan["next"] = json!({"appliedPercent": 90});
+        if !halts {
+            plan["next"] = json!({"appliedPercent": 0});
         }
 
         begin(office, plan);

@@ -59,6 +59,8 @@ pub(crate) struct Column {
     /// Whether the role was set explicitly by a `column` option.
     pub(crate) is_role_given: bool,
     pub(crate) given_type: Option<ColumnType>,
+    /// Whether the cells name sites. In a list with ids, such a column selects nothing, and its role is `Ignored`.
+    pub(crate) names_sites: bool,
 }
 
 /// A predicate that returns true if a row with these cells is the table's header.
@@ -113,7 +115,14 @@ pub(crate) fn read<'a>(
         };
 
         let given_type = setting.and_then(|setting| setting.column_type);
-        columns.push(Column { header: header.to_owned(), role, is_role_given: given.is_some(), given_type });
+        let names_sites = role == ColumnRole::Site;
+        columns.push(Column {
+            header: header.to_owned(),
+            role,
+            is_role_given: given.is_some(),
+            given_type,
+            names_sites,
+        });
     }
 
     let is_unused = |setting: &&ColumnSetting| {
@@ -126,7 +135,6 @@ pub(crate) fn read<'a>(
     let has_ids = columns.iter().any(|column| column.role == ColumnRole::Id);
     for column in &mut columns {
         match &column.role {
-            // If the list has ids, the site column is only informational.
             ColumnRole::Site if has_ids => column.role = ColumnRole::Ignored,
             ColumnRole::Value(ListField { is_tag: true, path }) if !has_ids => {
                 column.role = ColumnRole::Key(path.clone());

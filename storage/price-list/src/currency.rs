@@ -6,7 +6,7 @@ const CURRENCIES: &str = "EUR USD GBP CHF CAD AUD NZD JPY CNY HKD SGD INR KRW SE
     ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs RM 円 元";
 
 /// Returns true if `text` is a currency's sign, code or abbreviation.
-pub fn is_currency(text: &str) -> bool {
+pub(crate) fn is_currency(text: &str) -> bool {
     let is_sign = |c| matches!(c, '£' | '¥' | '฿' | '￥' | '\u{20a0}'..='\u{20c0}');
     // A country code may precede the dollar sign, as in `US$` and `R$`.
     let is_country = |letters: &str| letters.len() <= 2 && letters.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -25,4 +25,9 @@ pub(crate) fn split_amount(text: &str) -> Option<(&str, String)> {
     let currency = if before.is_empty() { after } else { before };
     let rest = |side: &str| side.replacen(currency, "", 1).replace(char::is_whitespace, "");
     is_currency(currency).then(|| (currency, rest(&text[..start]) + &text[start..end] + &rest(&text[end..])))
+}
+
+/// Whether a property's unit, such as `EUR` or `€/kg`, makes it an amount of money.
+pub fn is_money_unit(unit: &str) -> bool {
+    unit.split(['/', ' ']).any(is_currency)
 }

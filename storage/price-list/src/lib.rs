@@ -30,10 +30,11 @@ mod table;
 mod table_values;
 mod typing;
 mod workbook;
+mod workbook_xml;
 
 pub use child::{SUBCOMMAND, UnpackedFile, child_main};
 pub use columns::{IsHeader, ListField, ListKeys};
-pub use currency::is_currency;
+pub use currency::is_money_unit;
 pub use held::{HeldValues, is_near_miss};
 pub use list::{PriceList, RowPatches};
 pub use options::{ColumnType, ListOptions};

@@ -1,5 +1,6 @@
 //! A price list in memory: its rows by key, and their conversion to patches.
 
+use twin_core::path::Path;
 use twin_core::value::Value;
 use twin_table_file::DecimalSeparator;
 
@@ -101,6 +102,12 @@ impl PriceList {
         self.key_in_sheet(self.rows[row])
     }
 
+    /// A row's cell in the site column, if the list has one.
+    pub fn site(&self, row: usize) -> Option<&str> {
+        let column = self.columns.iter().position(|column| column.names_sites)?;
+        Some(self.sheet.cell(self.rows[row] as usize, column).text)
+    }
+
     /// Describes a row's key for an error message, as in `site lyon, tags.sku 4711`.
     pub fn describe_key(&self, row: usize) -> String {
         let names = self.key_columns.iter().map(|column| match &self.columns[*column].role {
@@ -184,6 +191,33 @@ impl PriceList {
         }
 
         if problems.is_empty() { Ok(readings) } else { Err(problems) }
+    }
+
+    /// Returns a problem for each numeric column that would create a property, if the list sets none of the twins'
+    /// prices. `price` is one of those prices, and `is_price` recognises the others.
+    pub fn misnamed_prices(
+        &self,
+        readings: &[ColumnReading],
+        held: &[HeldValues],
+        price: &Path,
+        is_price: impl Fn(&Path) -> bool,
+    ) -> Vec<ListProblem> {
+        let desired = || self.value_columns().zip(held).filter(|((_, field), _)| !field.is_tag);
+        if desired().any(|((_, field), held)| is_price(&field.path) && !held.is_empty()) {
+            return Vec::new();
+        }
+
+        let price = ListField { is_tag: false, path: price.clone() }.to_string();
+        let is_new = |index: usize| {
+            matches!(readings[index].value_type, Some((ColumnType::Number(_), "cells")))
+                && !self.columns[index].is_role_given
+        };
+        let problem = |((index, field), _): ((usize, &ListField), _)| {
+            let detail = format!("none of the twins has {field}, and the list does not set their {price}");
+            let problem = ListProblem::new("unknown-column", detail).at_line(self.sheet.line(0));
+            problem.decided_by_column(&self.columns[index].header, &[&price, "number"])
+        };
+        desired().filter(|((index, _), _)| is_new(*index)).map(problem).collect()
     }
 
     /// Returns a problem for each key column whose header differs from an existing tag only in case or by a typo.
@@ -272,6 +306,10 @@ impl PriceList {
     }
 
     fn check_row(&self, row: u32) -> Result<(), ListProblem> {
+        if self.sheet.hidden.contains(&self.sheet.line(row as usize)) {
+            return Err(ListProblem::new("hidden-row", "the row is hidden, perhaps by a filter: show it to send it"));
+        }
+
         for index in &self.key_columns {
             let cell = self.sheet.cell(row as usize, *index);
             let column = &self.columns[*index];

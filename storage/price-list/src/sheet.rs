@@ -1,7 +1,7 @@
 //! The cells of a CSV file or a worksheet, packed in memory.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,8 @@ pub(crate) struct Sheet {
     pub(crate) zeros: BTreeMap<usize, u64>,
     /// For each column whose number formats name several currencies, the first line with a different currency.
     pub(crate) other_currencies: BTreeMap<usize, u64>,
+    /// The lines of a worksheet's hidden rows.
+    pub(crate) hidden: BTreeSet<u64>,
 }
 
 impl Sheet {

@@ -91,7 +91,8 @@ impl Table {
         held: &HeldValues,
     ) -> Result<Option<ColumnType>, ListProblem> {
         let header = self.sheet.cell(0, at).text.to_owned();
-        let column = Column { header, role: ColumnRole::Ignored, is_role_given: true, given_type: None };
+        let column =
+            Column { header, role: ColumnRole::Ignored, is_role_given: true, given_type: None, names_sites: false };
         let cells = self.rows.iter().filter_map(|row| Some((self.line(*row), self.cell(*row, at).ok()??)));
         let evidence = ColumnEvidence {
             column: &column,
@@ -148,6 +149,7 @@ impl Table {
             header: header.to_owned(),
             role: ColumnRole::Ignored,
             is_role_given: true,
+            names_sites: false,
             given_type: Some(column_type),
         };
         let value = |(line, cell): (u64, Result<Option<NumberCell<'_>>, ListProblem>)| {

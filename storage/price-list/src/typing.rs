@@ -30,7 +30,8 @@ pub struct ColumnReading {
     pub role: &'static str,
     /// The property that a key column matches or a value column sets, such as `desired.price`.
     pub property: Option<String>,
-    /// The type of a value column, and the source that determined the type: `option`, `twins` or `cells`.
+    /// The type of a value column, and the source that determined the type: `option`, `twins`, `cells`, or `none`
+    /// if no line that has a value finds a twin.
     pub value_type: Option<(ColumnType, &'static str)>,
     /// Whether all of the column's numbers have the same currency.
     pub(crate) has_currency: bool,
@@ -57,14 +58,14 @@ pub(crate) struct ColumnEvidence<'a, I> {
 }
 
 impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
-    /// Determines the column's type. Also returns the source that determined it: `option`, `twins` or `cells`.
+    /// Determines the column's type. Also returns the source that determined it.
     pub(crate) fn decide(&self) -> Result<(ColumnType, &'static str), ListProblem> {
         check_name(self.column, self.field, self.held)?;
         self.check_sites()?;
 
         let Some((first_line, _)) = self.cells.clone().next() else {
             let unused = match self.held.types() {
-                [] => (ColumnType::Text, "cells"),
+                [] => (ColumnType::Text, "none"),
                 [(HeldType::Number, _)] => (ColumnType::Number(None), "twins"),
                 [(HeldType::Boolean, _)] => (ColumnType::Boolean, "twins"),
                 _ => (ColumnType::Text, "twins"),

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read};
 
 use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx};
-use quick_xml::events::Event;
 use twin_table_file::limits::HEAD_ROWS_MAX;
 
 use crate::columns::{HeaderTest, IsHeader, no_header};
@@ -15,6 +14,7 @@ use crate::number_format::NumberFormat;
 use crate::problem::{ListProblem, quoted};
 use crate::sheet::{CellKind, Sheet};
 use crate::shown::shown;
+use crate::workbook_xml::{Archive, has_stale_results, row_layout};
 
 type Workbook<'a> = Xlsx<Cursor<&'a [u8]>>;
 
@@ -37,7 +37,10 @@ pub(crate) fn read_all(
     header: IsHeader<'_>,
     count_max: usize,
 ) -> Result<Vec<(String, Sheet)>, ListProblem> {
-    let are_stale = check_parts(bytes)?;
+    let mut archive = Archive::new(Cursor::new(bytes)).map_err(unreadable)?;
+    check_parts(&mut archive)?;
+    let are_stale = has_stale_results(&mut archive)?;
+
     let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
     let sheets = workbook.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
     let is_offered = |sheet: &&calamine::Sheet| sheet.visible == SheetVisible::Visible || Some(&*sheet.name) == name;
@@ -66,23 +69,27 @@ pub(crate) fn read_all(
 
     let read = |name: String| {
         let mut sheet = read_sheet(&mut workbook, &name, header, usize::MAX)?;
-        check_merged_rows(&mut workbook, &name, sheet.line(0))?;
+        let layout = row_layout(&mut archive, &name)?;
+        // Only the first row of a merged range stores the value that all of them show.
+        if let Some(line) = layout.merged.range(sheet.line(0) + 1..).next() {
+            let detail = "cells are merged across rows: unmerge them, and give each row its value";
+            return Err(ListProblem::new("merged-cells", detail).at_line(*line));
+        }
+
+        sheet.hidden = layout.hidden;
         note_formulas(&mut workbook, &name, &mut sheet, are_stale)?;
         Ok((name, sheet))
     };
     lists.into_iter().map(read).collect()
 }
 
-/// Checks the size limits by unpacking every part, since an archive may declare false sizes. Returns the result of
-/// [`has_stale_results`].
-fn check_parts(bytes: &[u8]) -> Result<bool, ListProblem> {
-    let mut archive = zip::ZipArchive::new(Cursor::new(bytes)).map_err(unreadable)?;
+/// Checks the size limits by unpacking every part, since an archive may declare false sizes.
+fn check_parts(archive: &mut Archive<'_>) -> Result<(), ListProblem> {
     if archive.len() > PARTS_MAX {
         return Err(ListProblem::too_large("parts of a workbook", PARTS_MAX));
     }
 
     let mut room = UNPACKED_BYTES_MAX;
-    let mut settings = Vec::new();
     for index in 0..archive.len() {
         let part = archive.by_index(index).map_err(unreadable)?;
         let name = String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase();
@@ -99,9 +106,6 @@ fn check_parts(bytes: &[u8]) -> Result<bool, ListProblem> {
         let allowed = limit.min(room);
         let size = if part.size() > allowed {
             part.size()
-        } else if name.rsplit(['/', '\\']).next() == Some("workbook.xml") {
-            settings.clear();
-            io::copy(&mut part.take(allowed + 1), &mut settings).map_err(unreadable)?
         } else {
             io::copy(&mut part.take(allowed + 1), &mut io::sink()).map_err(unreadable)?
         };
@@ -112,7 +116,7 @@ fn check_parts(bytes: &[u8]) -> Result<bool, ListProblem> {
         room = room.checked_sub(size).ok_or_else(|| ListProblem::too_large("unpacked bytes", UNPACKED_BYTES_MAX))?;
     }
 
-    has_stale_results(&settings).map_err(unreadable)
+    Ok(())
 }
 
 /// Reads up to `rows_max` rows from the header on. The result is empty if the sheet has no header.
@@ -168,16 +172,6 @@ fn read_sheet(
     Ok(sheet)
 }
 
-/// Refuses cells that are merged across rows, because only the first row stores the value that all of them show.
-fn check_merged_rows(workbook: &mut Workbook<'_>, name: &str, header_line: u64) -> Result<(), ListProblem> {
-    let merged = workbook.merge_cells_by_sheet_name(name).map_err(unreadable)?;
-    let first = merged.iter().find(|range| range.end.0 > range.start.0 && u64::from(range.start.0) >= header_line);
-    first.map_or(Ok(()), |range| {
-        let detail = "cells are merged across rows: unmerge them, and give each row its value";
-        Err(ListProblem::new("merged-cells", detail).at_line(u64::from(range.start.0) + 1))
-    })
-}
-
 /// Records in `sheet` the formulas whose stored results may be placeholders, starting at the header row. An array
 /// formula counts for each cell of its range.
 fn note_formulas(
@@ -208,28 +202,6 @@ fn note_formulas(
 
     sheet.zeros.retain(|column, _| !not_zero.contains(column));
     Ok(())
-}
-
-/// Returns true if `workbook.xml` marks the formulas as not yet calculated. In such a file, libraries such as
-/// XlsxWriter store 0 as each result, and other libraries keep outdated results. The XML is parsed here because
-/// calamine skips the element `calcPr`.
-fn has_stale_results(xml: &[u8]) -> Result<bool, quick_xml::Error> {
-    let mut reader = quick_xml::Reader::from_reader(xml);
-    let settings = loop {
-        match reader.read_event()? {
-            Event::Start(element) | Event::Empty(element) if element.local_name().as_ref() == "calcPr" => {
-                break element;
-            }
-            Event::Eof => return Ok(false),
-            _ => {}
-        }
-    };
-    let is = |name: &str, values: &[&str]| {
-        settings.try_get_attribute(name).map(|found| found.is_some_and(|found| values.contains(&&*found.value)))
-    };
-    Ok(is("fullCalcOnLoad", &["1", "true"])?
-        || is("calcCompleted", &["0", "false"])?
-        || is("calcMode", &["manual"])? && is("calcOnSave", &["0", "false"])?)
 }
 
 pub(crate) fn unreadable(error: impl std::fmt::Display) -> ListProblem {

@@ -79,9 +79,9 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         }
     }
 
-    /// Reads the whole twin.
+    /// Reads the twin, without the prices that are held after a restore.
     pub(crate) async fn view(&self) -> Result<TwinView, DisconnectReason> {
-        match self.ask(TwinCommand::View { audience: ViewAudience::BackOffice }, 0).await? {
+        match self.ask(TwinCommand::View { audience: ViewAudience::Device }, 0).await? {
             Ok(CommandAnswer::View { view, .. }) => Ok(view),
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
             Err(refusal) => Err(DisconnectReason::NotTaken(refusal)),

@@ -103,6 +103,7 @@ def test_a_change_is_previewed_approved_and_reverted(client: Client) -> None:
         client.put_twin(f"{site}-label", site=site, desired={"price": 1})
     plan: ChangePlan = {"id": "waves", "where": "STARTSWITH(deviceId, 'wave-')", "desired": {"price": Decimal("2.49")}, "settle": "PT1S", "approve": True}
     plan["waves"] = [{"sites": ["wave-1"]}, {"percent": 100}]
+    plan["next"] = {"appliedPercent": 0}
     preview = client.preview_change(plan)
     assert is_complete(preview, twinmesh.ChangePreview) and preview["twins"] == 2
     assert is_complete(client.start_change(plan), twinmesh.Change)
@@ -121,13 +122,13 @@ def test_a_list_with_a_refused_line_changes_nothing_until_it_is_resumed(client: 
     client.start_change({"id": "list", "list": True})
     with pytest.raises(twinmesh.ChangeNotCompleted, match="listing"):
         client.wait_for_change("list")
-    listed = client.put_change_twins("list", [{"id": twin_id, "desired": {"price": Decimal("0.10")}} for twin_id in ("listed", "unlisted")])
+    listed = client.put_change_twins("list", [{"id": twin_id, "desired": {"price": Decimal("0.30")}} for twin_id in ("listed", "unlisted")])
     assert [fault["deviceId"] for fault in listed["faults"]] == ["unlisted"]
     with pytest.raises(twinmesh.ChangeNotCompleted):
         client.wait_for_change("list")
     assert price(client, "listed") == 1
     client.resume_change("list")
-    until(lambda: price(client, "listed") == 0.1)
+    until(lambda: price(client, "listed") == 0.3)
 
 
 def test_a_change_is_paused_and_cancelled(client: Client) -> None:

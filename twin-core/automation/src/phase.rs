@@ -42,6 +42,8 @@ pub(crate) struct Conditions {
 
 impl Conditions {
     pub(crate) const UNKNOWN: Self = Self { starts: false, ends: false, start_ms: 0, end_ms: 0, is_unknown: true };
+    /// The conditions of a rule whose period is over: it ends at once.
+    pub(crate) const OVER: Self = Self { starts: false, ends: true, start_ms: 0, end_ms: 0, is_unknown: false };
 }
 
 /// The options of one evaluation.

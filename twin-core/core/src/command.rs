@@ -79,6 +79,9 @@ pub enum Precondition {
     AnyOf(Vec<String>),
     /// This gateway must be the last one that served the twin.
     LastServedBy(GatewayId),
+    /// For a line of an export: the write must not change a section that is newer than this etag. An etag of another
+    /// incarnation or lineage says nothing.
+    ExportedAt(String),
 }
 
 /// The sender of a numbered message: the gateway, its outbox, and the `Stay` during which it queued the message.
@@ -116,20 +119,19 @@ pub enum StateBody {
 /// A command to a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TwinCommand {
-    /// REST PUT: creates the twin, or replaces both `tags` and `desired`. A section that the request omits becomes
-    /// empty.
+    /// REST PUT: creates the twin, or replaces the sections given.
     Put {
         /// The twin's site. If the twin already exists in a different site, the command is refused with `OtherSite`.
         site: Option<SiteId>,
-        /// New tags.
-        tags: Value,
-        /// The new `desired` section.
-        desired: Value,
+        /// New tags; `None` leaves them unchanged, or empty for a new twin.
+        tags: Option<Value>,
+        /// New `desired`; `None` leaves it unchanged, or empty for a new twin.
+        desired: Option<Value>,
         /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// Creates the twin, or replaces the sections given. Answered with [`CommandAnswer::Steered`] instead of the whole
-    /// document, because in bulk work rendering each document would cost more than the change.
+    /// Like [`TwinCommand::Put`], but answered with [`CommandAnswer::Steered`] instead of the whole document, because in
+    /// bulk work rendering each document would cost more than the change.
     PutBriefly {
         /// The twin's site. If the twin already exists in a different site, the command is refused with `OtherSite`.
         site: Option<SiteId>,
@@ -228,8 +230,8 @@ pub enum TwinCommand {
         /// Whether the `Stay` began in the gateway's current boot. A `Stay` from an earlier boot may take the device
         /// from another gateway only to regain an attachment that was lost in a restore.
         is_new: bool,
-        /// The gateway's copy of `desired`.
-        knows: KnownDesired,
+        /// The version of the gateway's copy of `desired`, or 0 if the gateway has no copy.
+        knows: Version,
     },
     /// Ends the hold that lets a device keep its newer `desired` after a restore, so that the device gets the twin's
     /// `desired`. Answered with `Duplicate` if there is no hold.
@@ -373,22 +375,6 @@ pub enum HookRequestClass {
     Urgent,
 }
 
-/// Describes the copy of `desired` that a gateway has when it attaches the device.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KnownDesired {
-    /// The version of the gateway's copy, or 0 if the gateway has no copy.
-    pub version: Version,
-    /// Whether the latest restore lets devices keep a `desired` that is newer than the backup's. Needed only if the
-    /// attach may create the twin.
-    pub may_be_held: bool,
-}
-
-impl From<Version> for KnownDesired {
-    fn from(version: Version) -> Self {
-        Self { version, may_be_held: false }
-    }
-}
-
 /// A note about a device, stored outside the twin's three sections. Each note has at most
 /// [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX) bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -421,13 +407,13 @@ pub enum MethodCallOutcome {
 
 impl TwinCommand {
     /// Creates or replaces a twin, without a precondition.
-    pub const fn put(site: Option<SiteId>, tags: Value, desired: Value) -> Self {
-        Self::Put { site, tags, desired, precondition: Precondition::None }
+    pub fn put(site: Option<SiteId>, tags: Value, desired: Value) -> Self {
+        Self::Put { site, tags: Some(tags), desired: Some(desired), precondition: Precondition::None }
     }
 
     /// Attaches an existing twin, for a new `Stay` of a gateway that has no copy of `desired`.
     pub fn attach(sender: MessageSender, saw: AttachmentNo) -> Self {
-        Self::Attach { sender, saw, may_create: false, is_new: true, knows: KnownDesired::default() }
+        Self::Attach { sender, saw, may_create: false, is_new: true, knows: Version::default() }
     }
 
     /// Wraps a change of `tags` or `desired` with its author. Call this last: [`TwinCommand::By`] must wrap

@@ -11,7 +11,11 @@
 //! 4. `delivered` if the device's gateway received that version.
 //! 5. `pending` otherwise.
 //!
+//! A property that is [held](crate::delta::Desired::held_paths) is `pending`, whatever the device has confirmed.
+//!
 //! A version of a property that has since been overwritten or removed is `superseded`.
+
+use std::collections::BTreeSet;
 
 use crate::limits::{REJECTIONS_BYTES_MAX, REJECTIONS_MAX};
 use crate::numbers::Version;
@@ -76,6 +80,8 @@ pub struct ConvergenceInputs<'a> {
     pub acked: Version,
     /// The device's rejections, oldest first.
     pub rejections: &'a [DesiredRejection],
+    /// The held properties.
+    pub held: BTreeSet<Path>,
 }
 
 impl ConvergenceInputs<'_> {
@@ -94,6 +100,9 @@ impl ConvergenceInputs<'_> {
     }
 
     fn derive(&self, path: &Path, version: Version, same_reported: bool) -> Convergence {
+        if self.held.contains(path) {
+            return Convergence::Pending;
+        }
         derive(self.rejections, Some(path), version, same_reported, self.acked, self.delivered)
     }
 

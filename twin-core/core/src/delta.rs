@@ -159,7 +159,7 @@ impl Desired {
 
     /// The changes since version `since`. Returns a snapshot if `since` is below the floor or above the current
     /// version, or if the delta would exceed the maximum number of operations. A held device instead gets only the
-    /// properties written since the restore.
+    /// properties written since the restore, or a snapshot without its held prices.
     pub fn delta(&self, since: Version) -> DesiredDelta {
         if let Some(delta) = self.held_delta(since) {
             return delta;
@@ -185,7 +185,7 @@ impl Desired {
     }
 
     fn snapshot(&self, since: Version) -> DesiredDelta {
-        let ops = vec![Op::Replace { path: Path::root(), value: self.section.to_value() }];
+        let ops = vec![Op::Replace { path: Path::root(), value: self.for_device().to_value() }];
         DesiredDelta { from: since, to: self.section.version(), snapshot: true, ops, renewed: Vec::new() }
     }
 }

@@ -5,14 +5,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::convergence::Convergence;
 use crate::ids::SiteId;
 use crate::numbers::ChangeOrder;
 use crate::numbers::Version;
 use crate::op::Op;
 use crate::path::Path;
 use crate::recovery::CounterRaise;
-use crate::section::{PropertyMetadata, Section, Versioned};
+use crate::section::{PropertyMetadata, Section, SectionKind, Versioned};
 use crate::value::Value;
+use crate::view::{StoredTwin, ViewError};
 
 /// A single twin's step in a change of many twins.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,6 +104,31 @@ impl FleetChangedProperty {
     /// has that version, so every release treats the skipped property as superseded.
     pub(crate) fn skipped(path: Path) -> Self {
         Self { path, left: PropertyAfterChange::Desired(Version::new(0)), before: None }
+    }
+
+    /// Returns the record for `new`, a copy of the twin `old`. A property that was overwritten in `old`, or was not
+    /// copied, counts as skipped.
+    pub fn for_copy(&self, old: &StoredTwin<'_>, new: &StoredTwin<'_>) -> Result<Self, ViewError> {
+        let is_copied = old.value(SectionKind::Desired, &self.path)? == new.value(SectionKind::Desired, &self.path)?;
+        let mut before = self.before.clone();
+        let left = match self.left {
+            PropertyAfterChange::Tag(_) => self.left.clone(),
+            _ if old.follows(self)? == Convergence::Superseded || !is_copied => {
+                return Ok(Self::skipped(self.path.clone()));
+            }
+            PropertyAfterChange::Undesired(_) => PropertyAfterChange::Undesired(new.version(SectionKind::Desired)?),
+            PropertyAfterChange::Desired(version) => {
+                // The copy's versions do not show that others have written into an object that the change created.
+                if let Some(before) = &mut before {
+                    let created = Path::from_keys(self.path.keys().iter().take(before.keys).cloned());
+                    if old.changed_by(SectionKind::Desired, &created)? != Some(version) {
+                        *before = ValueBeforeChange { keys: self.path.keys().len(), value: None };
+                    }
+                }
+                PropertyAfterChange::Desired(new.changed_by(SectionKind::Desired, &self.path)?.unwrap_or_default())
+            }
+        };
+        Ok(Self { path: self.path.clone(), left, before })
     }
 
     /// Raises the recorded version into the version range of a later lineage.

@@ -69,7 +69,7 @@ pub struct Writer {
 }
 
 /// A twin that is being replaced or moved.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub struct FormerTwin {
     /// The twin's id.
     pub id: TwinId,
@@ -77,6 +77,8 @@ pub struct FormerTwin {
     pub site: SiteId,
     /// The limits that the twin remembers, even if it has lost them.
     pub marked: Vec<MarkedLimit>,
+    /// The history that the successor continues. Empty unless the device moves.
+    pub history: Vec<HistoryEntry>,
 }
 
 /// A property that has been under a binding limit, and the template of that limit.
@@ -139,6 +141,8 @@ pub struct NewHistoryEntry {
     pub is_first: bool,
     /// The change.
     pub entry: HistoryEntry,
+    /// The entries of a moved device's former twin, which replace the stored entries.
+    pub inherited: Vec<HistoryEntry>,
 }
 
 impl SectionDiff {

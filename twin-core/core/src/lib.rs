@@ -37,6 +37,7 @@ pub mod op;
 pub mod packed;
 pub mod path;
 pub mod payload;
+pub mod price;
 pub mod provenance;
 pub mod rate_text;
 pub mod recovery;

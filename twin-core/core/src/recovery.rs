@@ -56,28 +56,13 @@ pub fn short_version(version: u64) -> u32 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterRaise {
     by: u64,
-    holds_desired: Option<bool>,
 }
 
 impl CounterRaise {
     /// Creates a raise by this many lineages. Returns `None` unless `lineages` is between 1 and
     /// [`LINEAGES_PASSED_MAX`].
     pub fn past(lineages: u64) -> Option<Self> {
-        (1..=LINEAGES_PASSED_MAX)
-            .contains(&lineages)
-            .then_some(Self { by: lineages * LINEAGE_SPAN, holds_desired: None })
-    }
-
-    /// Sets whether devices keep a `desired` that is newer than the backup's.
-    #[must_use]
-    pub const fn holding_desired(self, holds_desired: bool) -> Self {
-        Self { holds_desired: Some(holds_desired), ..self }
-    }
-
-    /// Whether devices keep a `desired` that is newer than the backup's. `None` if the rows do not come from a backup;
-    /// devices that are already held then stay held.
-    pub const fn holds_desired(self) -> Option<bool> {
-        self.holds_desired
+        (1..=LINEAGES_PASSED_MAX).contains(&lineages).then_some(Self { by: lineages * LINEAGE_SPAN })
     }
 
     /// The amount that is added to each counter.

@@ -12,6 +12,7 @@ mod calls;
 mod device;
 mod direct;
 mod fleet_step;
+mod hold;
 mod hooked;
 mod idempotency;
 mod in_site;
@@ -30,7 +31,7 @@ use crate::command::{CommandAnswer, TwinCommand};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::event::{TwinEvent, TwinEventKind};
 use crate::fleet_change::FleetStepDone;
-use crate::history::{Author, HistoryEntry, NewHistoryEntry};
+use crate::history::{Author, HistoryEntry, NewHistoryEntry, Writer};
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::later_writes::OpenChanges;
 use crate::numbers::{Floor, Version, WallTime};
@@ -192,7 +193,10 @@ impl Twin {
             TwinCommand::Delete { precondition } => return self.delete(&precondition, context),
             TwinCommand::Deregister { precondition } => return self.deregister(&precondition, context),
             TwinCommand::FleetStep(step) => return self.fleet_step(*step, context),
-            TwinCommand::By(authored) => return self.step(authored.command, context).by(&authored.writer.author),
+            TwinCommand::By(authored) => {
+                let step = self.step(authored.command, context);
+                return self.written_by(step, &authored.writer, context.now);
+            }
             _ => {}
         }
         let evidence_at = self.activity_age_ms(&command).map(|age_ms| context.now.minus_ms(age_ms));
@@ -215,9 +219,23 @@ impl Twin {
     ) -> StepResult {
         match command {
             TwinCommand::Once(once) => self.step_once(*once, time(), context),
-            TwinCommand::By(authored) => self.run(authored.command, time, context).by(&authored.writer.author),
+            TwinCommand::By(authored) => {
+                let step = self.run(authored.command, time, context);
+                self.written_by(step, &authored.writer, context.now)
+            }
             command => self.step(command, context),
         }
+    }
+
+    /// Names the author of a step's history entry. The entry of a move continues the former twin's history.
+    fn written_by(&self, mut step: StepResult, writer: &Writer, now: WallTime) -> StepResult {
+        let former = writer.predecessor.as_ref().filter(|former| !former.history.is_empty());
+        if let Some((former, existing)) = former.zip(self.existing.as_deref()).filter(|_| !step.changed.is_empty()) {
+            // A twin without values has no entry of its own.
+            let new = step.history.get_or_insert_with(|| existing.history_entry(HistoryEntry::default(), true, now));
+            new.inherited.clone_from(&former.history);
+        }
+        step.by(&writer.author)
     }
 
     fn step_of(&self, effect: Result<CommandEffect, Refusal>, context: StepContext) -> StepResult {
@@ -232,11 +250,10 @@ impl Twin {
                         reserved_for: None,
                     })
                 });
-                let history = history.zip(existing).map(|(entry, existing)| {
-                    let entry = HistoryEntry { version: existing.version(), at: context.now, ..*entry };
-                    let is_first = changed.contains(RowKind::Home);
-                    Box::new(NewHistoryEntry { incarnation: existing.head.incarnation, is_first, entry })
-                });
+                let is_first = changed.contains(RowKind::Home);
+                let history = history
+                    .zip(existing)
+                    .map(|(entry, existing)| existing.history_entry(*entry, is_first, context.now));
                 let delete_floor = None;
                 let fleet_step = None;
                 StepResult { answer: Ok(answer), changed, events, delete_floor, registered, fleet_step, will, history }
@@ -248,7 +265,7 @@ impl Twin {
     fn effect_of(&mut self, command: TwinCommand, context: StepContext) -> Result<CommandEffect, Refusal> {
         match command {
             TwinCommand::Put { site, tags, desired, precondition } => {
-                let (effect, created) = self.put(site, Some(tags), Some(desired), &precondition, context)?;
+                let (effect, created) = self.put(site, tags, desired, &precondition, context)?;
                 Ok(CommandEffect { answer: self.document_answer(created)?, ..effect })
             }
             TwinCommand::PutBriefly { site, tags, desired, precondition, credentials } => {
@@ -260,20 +277,17 @@ impl Twin {
                 Ok(CommandEffect { credentials: Some(credentials), ..CommandEffect::unchanged(CommandAnswer::Done) })
             }
             TwinCommand::Steer { tags, desired, precondition } => {
-                self.check_precondition(&precondition)?;
-                let effect = self.existing_mut()?.steer(tags, desired, context, None)?;
+                let effect = self.steer_if(tags, desired, &precondition, context)?;
                 Ok(CommandEffect { answer: self.document_answer(false)?, ..effect })
             }
             TwinCommand::SteerBriefly { tags, desired, precondition } => {
-                self.check_precondition(&precondition)?;
-                let existing = self.existing_mut()?;
-                let effect = existing.steer(tags, desired, context, None)?;
-                Ok(CommandEffect { answer: existing.steered(false), ..effect })
+                let effect = self.steer_if(tags, desired, &precondition, context)?;
+                Ok(CommandEffect { answer: self.existing()?.steered(false), ..effect })
             }
             TwinCommand::ChangeBoth { site, may_create, desired, reported, state_version } => {
                 let changes = DesiredAndReportedChange { desired, reported, state_version };
                 let (effect, before) = self.change_both(site, may_create, changes, context)?;
-                let view = self.view(&ViewAudience::BackOffice)?;
+                let view = self.view(&ViewAudience::Device)?;
                 Ok(CommandEffect { answer: CommandAnswer::BothChanged { view, before }, ..effect })
             }
             TwinCommand::Delete { .. }
@@ -327,7 +341,7 @@ impl Twin {
             TwinCommand::Declare { gateway, declaration } => {
                 self.existing_mut()?.declare(&gateway, *declaration, context.now)
             }
-            TwinCommand::Note(note) => self.existing_mut()?.note(note),
+            TwinCommand::Note(note) => self.existing_mut()?.note(note, context),
             TwinCommand::Will(change) => self.existing_mut()?.will(*change, context),
             TwinCommand::CallMethod { method, payload, timeout_ms: _ } => self.existing_mut()?.call(method, &payload),
             TwinCommand::CloseCall { call, end } => Ok(self.existing_mut()?.close_call(call, end)),

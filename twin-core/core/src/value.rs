@@ -81,6 +81,11 @@ impl Value {
         self.as_object()?.get(key)
     }
 
+    /// The value at a path below this one.
+    pub fn at(&self, path: &crate::path::Path) -> Option<&Self> {
+        path.keys().iter().try_fold(self, |parent, key| parent.get(key))
+    }
+
     /// The elements, if the value is an array.
     pub fn as_array(&self) -> Option<&[Self]> {
         match self {

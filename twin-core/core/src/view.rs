@@ -3,8 +3,8 @@
 //! A view is a MessagePack array to which new fields may only be appended: `[incarnation, attachment, tags version,
 //! delivered, acked, rejections, desired, reported, office]`. The sections are in their stored form, each with a length
 //! prefix, so that a reader can skip a whole section at once. `office` holds the fields that only the back office sees:
-//! `[site, gateway, listens, tags, availability]`. For gateways it is nil. The versions of an AWS thing's shadows may
-//! follow.
+//! `[site, gateway, listens, tags, availability]`. For gateways it is nil. The versions of an AWS thing's shadows and
+//! the paths of the held properties may follow.
 //!
 //! **Invariant:** a view has the same content as [`Twin::document`](crate::twin::Twin::document) of the same twin. The
 //! tree implementation is the reference; the property tests compare the two.
@@ -18,6 +18,8 @@ mod pack;
 mod plain;
 mod stored;
 mod walk;
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -46,7 +48,10 @@ pub use walk::SectionWalk;
 pub enum ViewAudience {
     /// The back office, which sees everything.
     BackOffice,
-    /// A gateway of this site. It does not see tags, and twins of other sites are reported as not found.
+    /// The node, on behalf of a direct device. It sees everything but the prices that are held after a restore.
+    Device,
+    /// A gateway of this site. It sees neither tags nor held prices, and twins of other sites are reported as not
+    /// found.
     Site(SiteId),
 }
 
@@ -88,6 +93,8 @@ struct ViewParts<'a> {
     desired: StoredSection<'a>,
     reported: StoredSection<'a>,
     office: MsgpackReader<'a>,
+    /// The number of fields in the view.
+    fields: usize,
 }
 
 /// Computes the combined version described at [`TwinView::state_version`]. Subtracts 2, since both section versions are
@@ -131,7 +138,8 @@ impl TwinView {
 
     fn parts(&self) -> Result<ViewParts<'_>, ViewError> {
         let mut reader = MsgpackReader::new(&self.packed);
-        if reader.array()? < 9 {
+        let fields = reader.array()?;
+        if fields < 9 {
             return Err(MalformedMsgpack::Expected("an encoded twin of 9 fields or more").into());
         }
         Ok(ViewParts {
@@ -144,6 +152,7 @@ impl TwinView {
             desired: StoredSection::read(binary(&mut reader)?, StoredSectionKind::Desired)?,
             reported: StoredSection::read(binary(&mut reader)?, StoredSectionKind::Reported)?,
             office: reader,
+            fields,
         })
     }
 
@@ -303,6 +312,15 @@ impl OpenView<'_> {
 impl<'a> ViewParts<'a> {
     fn rejections(&self) -> Result<Vec<DesiredRejection>, ViewError> {
         record(self.rejections)
+    }
+
+    fn held(&self) -> Result<BTreeSet<Path>, ViewError> {
+        if self.fields < 11 {
+            return Ok(BTreeSet::new());
+        }
+        let mut reader = self.office;
+        stored::skip(&mut reader, 2)?;
+        record(reader.raw()?)
     }
 
     /// Returns a reader positioned at the first field (the site) of the back office's part, together with the `tags`

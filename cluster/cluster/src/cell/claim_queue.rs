@@ -157,7 +157,7 @@ mod tests {
         let put = || {
             let empty = twin_core::value::Value::empty_object;
             let precondition = twin_core::command::Precondition::None;
-            let command = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition };
+            let command = TwinCommand::Put { site: None, tags: Some(empty()), desired: Some(empty()), precondition };
             SubmittedCommand { command, bytes: 0, reply: ReplyHandle::once(drop), urgent: false }
         };
         let queue = ClaimQueue::default();

@@ -310,6 +310,11 @@ impl FeatureContext {
         self.cell.registry().backup_history()
     }
 
+    /// See [`crate::RegistryHandle::has_newest_version`].
+    pub fn has_newest_version(&self) -> Result<bool, Refusal> {
+        self.cell.registry().has_newest_version()
+    }
+
     /// See [`crate::RegistryHandle::has_further_cells`].
     pub fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()

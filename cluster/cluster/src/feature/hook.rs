@@ -9,8 +9,10 @@ use twin_consensus::LeaderHandle;
 use twin_core::clock::Clock;
 use twin_core::grain::{CommitTicket, HookEffects, TurnHook};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::twin::Twin;
+use twin_core::value::Members;
 use twin_storage::families::{Family, feature, gateway, site};
 use twin_storage::{GroupReader, RowChange};
 
@@ -30,6 +32,16 @@ pub trait CellHook: TurnHook + Any {
 
     /// Checks whether the hook allows a back-office write that changes a twin from `before` to `after`.
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
+
+    /// The desired values that the hook gives a new twin with these tags.
+    fn initial_desired(&self, _twin: &TwinId, _site: &SiteId, _tags: &Members) -> Members {
+        Members::new()
+    }
+
+    /// The units that the hook knows for properties.
+    fn units(&self) -> Vec<(Path, String)> {
+        Vec::new()
+    }
 
     /// The terms on which the hook admits a device that has no twin, even though the site's enrolment is `registered`;
     /// `None` if the hook does not admit the device.

@@ -28,6 +28,7 @@ use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::twin::HookedTurn;
 use twin_core::twin::Twin;
+use twin_core::value::Members;
 use twin_core::view::StoredTwin;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, RowType, twin_head};
@@ -314,6 +315,14 @@ impl CellHook for Runtime {
 
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         self.definitions().check_previewed_write(before, after)
+    }
+
+    fn initial_desired(&self, twin: &TwinId, site: &SiteId, tags: &Members) -> Members {
+        self.definitions().initial_values(twin, site, tags).desired
+    }
+
+    fn units(&self) -> Vec<(Path, String)> {
+        self.definitions().units()
     }
 
     fn admission(&self, twin: &TwinId, site: &SiteId) -> Option<AdmissionTerms> {

@@ -3,18 +3,19 @@
 use twin_content::Contents;
 use twin_core::aws;
 use twin_core::command::{ChangeKind, SectionChange};
-use twin_core::content::{ContentId, NAME_PREFIX, names_in_value};
+use twin_core::content::{NAME_PREFIX, names_in_value};
 use twin_core::limits::CALL_BYTES_MAX;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
+use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 
 use crate::confirmation::ConfirmationRules;
 use crate::feature::Changes;
 use crate::find::query;
-use crate::limits::CHANGE_PREFETCH_CONTENTS_MAX;
+use crate::limits::{CHANGE_PREFETCH_CONTENTS_MAX, START_AGE_MS_MAX};
 use crate::model::{ChangePlan, ChangeTargets};
 
 /// The paths under which a patch of `desired` is nested in other request formats: Twinmesh's, Azure's and AWS's.
@@ -31,6 +32,16 @@ pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
     }
     ConfirmationRules::parse(&plan.options)?;
     Ok(())
+}
+
+/// Refuses a new change whose start time is long past, as with last year's date for next month's offer.
+pub(crate) fn check_start(plan: &ChangePlan, now: WallTime) -> Result<(), Refusal> {
+    let Some(start) = plan.start_at.filter(|start| now.get().saturating_sub(start.get()) > START_AGE_MS_MAX) else {
+        return Ok(());
+    };
+    let message =
+        format!("the start time {} is over a day ago: check the date, or omit it to start now", rfc3339(start));
+    Err(Refusal::Invalid { message })
 }
 
 /// Checks one line of a change's list of twins. A line must not set an AWS job, because a restore looks only at a
@@ -96,14 +107,8 @@ fn check_section<S: PropertyMetadata>(patch: Option<&Value>) -> Result<(), Refus
     section.apply(ops, now).map(drop)
 }
 
-/// The refusal of a patch that names a content which the cluster does not have.
-pub(crate) fn not_uploaded(content: ContentId) -> Refusal {
-    let message = format!("content/{content} does not exist: upload it first, with `twinctl content put`");
-    Refusal::Invalid { message }
-}
-
 impl Changes {
-    /// Refuses a plan that names content which was not uploaded, or that sets `prefetch` but names no content or too
+    /// Refuses a plan that names missing or empty content, or that sets `prefetch` but names no content or too
     /// many contents.
     pub(crate) async fn check_contents(&self, plan: &ChangePlan) -> Result<(), Refusal> {
         let count = plan.contents().len();
@@ -117,16 +122,19 @@ impl Changes {
         if sent.is_some_and(|sent| !names_in_value(sent).is_empty()) {
             self.cell.feature::<Contents>().catch_up().await?;
         }
-        self.missing_content(sent)?.map_or(Ok(()), |content| Err(not_uploaded(content)))
+        self.content_fault(sent)?.map_or(Ok(()), Err)
     }
 
-    /// Returns the first content that a patch names and that this node's copy of the registry lacks. Must be called on
-    /// the first cell's leader.
-    pub(crate) fn missing_content(&self, desired: Option<&Value>) -> Result<Option<ContentId>, Refusal> {
+    /// Returns the refusal of a patch that names an empty content, or one that this node's copy of the registry lacks.
+    /// Must be called on the first cell's leader.
+    pub(crate) fn content_fault(&self, desired: Option<&Value>) -> Result<Option<Refusal>, Refusal> {
         for content in desired.map_or_default(names_in_value) {
-            if self.cell.feature::<Contents>().info(content)?.is_none() {
-                return Ok(Some(content));
-            }
+            let fault = match self.cell.feature::<Contents>().info(content)? {
+                None => "does not exist: upload it first, with `twinctl content put`",
+                Some(info) if info.size_bytes == 0 => "is an empty file: check the file, and upload it again",
+                Some(_) => continue,
+            };
+            return Ok(Some(Refusal::Invalid { message: format!("content/{content} {fault}") }));
         }
         Ok(None)
     }

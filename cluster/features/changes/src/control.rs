@@ -11,9 +11,9 @@ use twin_core::limits::CHANGE_ID_BYTES_MAX;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::checks::check_plan;
+use crate::checks::{check_plan, check_start};
 use crate::feature::Changes;
-use crate::limits::{CHANGES_OPEN_MAX, LIST_ABANDONED_AFTER_MS};
+use crate::limits::{CHANGES_OPEN_MAX, LIST_ABANDONED_AFTER_MS, RETRY_AFTER_END_MS_MAX};
 use crate::model::{
     ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutOptions, RolloutWave, WaveAdvanceRule,
 };
@@ -22,17 +22,20 @@ use crate::view::{ChangeError, ChangeView};
 
 impl Changes {
     /// Starts a change, which then runs in the background. Returns the change, and whether it is new. Repeating the
-    /// request with the same plan has no effect.
+    /// request with the same plan has no effect. A change with implausible prices starts paused.
     ///
     /// # Errors
-    /// [`ChangeError::Exists`] if a different change has this id, [`ChangeError::TooMany`], and [`Refusal::Rule`] or
-    /// [`Refusal::Invalid`] for an invalid plan.
+    /// [`ChangeError::Exists`] if a different change has this id, [`ChangeError::Reused`], [`ChangeError::TooMany`],
+    /// and [`Refusal::Rule`] or [`Refusal::Invalid`] for an invalid plan.
     #[boxed_future]
     pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         let now = self.cell.clock().wall();
         check_plan(&plan)?;
+        let mut hold = None;
         if self.change_row(id)?.is_none() {
+            check_start(&plan, now)?;
             self.check_contents(&plan).await?;
+            hold = self.price_jumps(&plan).await?.pause_reason().map(PauseReason::Rule);
         }
 
         let lead = self.cell.lead()?;
@@ -40,12 +43,13 @@ impl Changes {
         let rows = self.change_rows()?;
         if let Some((_, row)) = rows.iter().find(|(other, _)| other == id) {
             writing.confirm().await?;
-            let is_same = row.plan == plan;
-            return if is_same {
-                Ok((ChangeView::new(id.clone(), row.clone()), false))
-            } else {
-                Err(ChangeError::Exists(id.clone()))
-            };
+            if row.plan != plan {
+                return Err(ChangeError::Exists(id.clone()));
+            }
+            if !may_be_retried(id, row, &rows, now) {
+                return Err(ChangeError::Reused(id.clone()));
+            }
+            return Ok((ChangeView::new(id.clone(), row.clone()), false));
         }
 
         let open = || rows.iter().filter(|(_, row)| !row.is_over());
@@ -75,7 +79,7 @@ impl Changes {
             plan,
             by: by.to_owned(),
             made_at: now,
-            hold: None,
+            hold,
             twins: 0,
             wave: 0,
             settled_ms: 0,
@@ -88,6 +92,7 @@ impl Changes {
             order: None,
             list_keys: None,
             prefetched_ms: 0,
+            price_jumps: None,
         };
         self.start_if_due(&mut row)?;
 
@@ -187,7 +192,7 @@ impl Changes {
                 _ => {}
             }
             if row.stage == ChangeStage::Listing && row.twins > 0 {
-                row.stage = ChangeStage::Gathering(None);
+                row.accept_list();
             }
         });
         let resumed = resumed.await;
@@ -304,6 +309,16 @@ fn revert_name(id: &ChangeId) -> String {
     id.chars().take(CHANGE_ID_BYTES_MAX - ending.len()).chain(ending.chars()).collect()
 }
 
+/// Whether a request with this change's id and plan can be a retry. Otherwise its sender expects a new change.
+fn may_be_retried(id: &ChangeId, row: &ChangeRow, rows: &[(ChangeId, ChangeRow)], now: WallTime) -> bool {
+    let is_reverted =
+        rows.iter().any(|(_, other)| matches!(&other.plan.targets, ChangeTargets::Revert(of) if of == id));
+    let is_old = row.stage == ChangeStage::Completed
+        && !matches!(row.plan.targets, ChangeTargets::Revert(_))
+        && now.get().saturating_sub(row.ended_at.get()) > RETRY_AFTER_END_MS_MAX;
+    row.stage != ChangeStage::Cancelled && !is_reverted && !is_old
+}
+
 /// Whether the change has waited too long for a list with a usable line. A nightly job leaves such a change behind each
 /// time its list is empty.
 fn is_abandoned(row: &ChangeRow, now: WallTime) -> bool {
@@ -318,4 +333,20 @@ fn cancel(row: &mut ChangeRow, now: WallTime) {
         row.settled_ms = row.plan.rule.settle_ms;
     }
     (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_completed_change_can_be_retried_for_ten_minutes_and_a_revert_for_ever() {
+        let id = ChangeId::new("monday").unwrap();
+        let mut row = ChangeRow::for_tests(ChangeStage::Completed);
+        let at = |minutes: i64| WallTime::new(minutes * 60_000);
+        assert_eq!([10, 11].map(|minutes| may_be_retried(&id, &row, &[], at(minutes))), [true, false]);
+
+        row.plan.targets = ChangeTargets::Revert(ChangeId::new("sunday").unwrap());
+        assert!(may_be_retried(&id, &row, &[], at(11)));
+    }
 }

@@ -230,7 +230,7 @@ impl ChangeDriver {
             return Ok(RolloutDecision::Pause(why));
         }
 
-        let rule = &row.plan.rule;
+        let rule = &row.wave_rule();
         let wave = self.changes.count_change(id, row, Some(row.wave)).await?.total;
         // A wave of method calls has no settle time: each call has its own timeout, and the wave ends with the last
         // call.

@@ -5,7 +5,7 @@
 //! row for each of the site's twins, patches the twins and counts the outcomes.
 //!
 //! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
-//! - `checks` refuses invalid plans and patches;
+//! - `checks` refuses invalid plans and patches, and `prices` finds implausible prices;
 //! - `control` starts, pauses, resumes, approves, cancels and reverts a change, `list` receives its list, and `preview`
 //!   does a dry run;
 //! - `driver` advances one change through its stages: `schedule`, `gather`, `prefetch`, `wave`, and finally
@@ -15,6 +15,7 @@
 //! - `count` sums and caches the cells' counts;
 //! - `open_changes` orders changes, so that no change overwrites a later write, and `pending` finds a change that has
 //!   yet to reach a twin;
+//! - `replaced` passes a twin's rows to the device that replaces it;
 //! - `pins` keeps prefetched and replaced contents in the gateways' caches;
 //! - `site_rows` keeps a site's rows consistent while the site moves, and `site_cursors` orders the passes over sites;
 //! - `device_jobs` lists the devices of Azure's jobs.
@@ -66,6 +67,8 @@ mod pending;
 mod pins;
 mod prefetch;
 mod preview;
+mod prices;
+mod replaced;
 mod retention;
 mod schedule;
 mod site_counts;
@@ -87,4 +90,5 @@ pub use model::{
 pub use outcomes::DeviceOutcome;
 pub use prefetch::SitePrefetch;
 pub use preview::{ChangePreview, PreviewedWave, wave_sizes};
+pub use prices::PriceJumps;
 pub use view::{ChangeCounts, ChangeError, ChangeState, ChangeView, LateTwin};

@@ -105,3 +105,16 @@ pub const LISTED_COUNTS_WAIT: Duration = Duration::from_secs(2);
 /// How long a new list upload waits for the cells to delete the rows of replaced lists. After that, the upload proceeds
 /// even if the deletion is unfinished.
 pub const LIST_SWEEP_WAIT: Duration = Duration::from_secs(2);
+
+/// A change pauses if over half of its changed prices move by this factor. A misplaced decimal mark gives 10, and a
+/// markdown of 80 % gives 5.
+pub const PRICE_FACTOR: f64 = 8.0;
+/// A change pauses if a single price moves by this factor, and nothing else in its twin changes. A price in cents gives
+/// 100, or 50 if it is also halved.
+pub const LONE_PRICE_FACTOR: f64 = 50.0;
+/// The share of a wave that must apply a change without thresholds, in hundredths of a percent.
+pub const NEXT_APPLIED_DEFAULT: u32 = 9_000;
+/// How far a new change's start time may lie in the past: enough for a late nightly script, but not for a wrong date.
+pub const START_AGE_MS_MAX: i64 = 24 * 60 * 60 * 1000;
+/// How long after a change's completion the same request still counts as a retry.
+pub const RETRY_AFTER_END_MS_MAX: i64 = 10 * 60 * 1000;

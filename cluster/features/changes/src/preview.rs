@@ -1,6 +1,4 @@
 //! Previews a change, without changing any twin.
-//!
-//! Previews and list files fail while any cell's leader runs a release that does not support them.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use twin_cluster::feature::DryRun;
 use twin_cluster::feature::Placement;
 use twin_cluster::rows::unreadable;
+use twin_consensus::boxed_future;
 use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::history::HistoryEntry;
@@ -15,15 +14,17 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
+use twin_core::view::StoredTwin;
 use twin_storage::Family;
 use twin_storage::families::twin_head;
 
 use crate::RolloutWave;
-use crate::checks::check_plan;
+use crate::checks::{check_plan, check_start};
 use crate::feature::Changes;
 use crate::limits::{PREVIEW_EXAMPLES_MAX, PREVIEW_LOADED_TWINS};
 use crate::list::TwinLocation;
 use crate::model::{ChangePlan, ChangeTargets, assign};
+use crate::prices::PriceJumps;
 use crate::tasks::{ChangeTaskDone, change_task};
 
 /// The result of a change's dry run.
@@ -45,6 +46,9 @@ pub struct ChangePreview {
     /// Set if the condition matches no twin, but would match with its constants converted to other types. Holds that
     /// variant of the condition, and the number of twins that it matches.
     pub suggestion: Option<(String, u64)>,
+    /// The prices that would move.
+    #[serde(default, skip_serializing_if = "PriceJumps::is_empty")]
+    pub jumps: PriceJumps,
 }
 
 /// The size of a wave.
@@ -76,6 +80,7 @@ impl ChangePreview {
         self.refusals.extend(other.refusals.into_iter().take(PREVIEW_EXAMPLES_MAX - self.refusals.len()));
         self.examples.extend(other.examples.into_iter().take(PREVIEW_EXAMPLES_MAX - self.examples.len()));
         other.largest.into_iter().for_each(|(twin, entry)| self.rank(twin, entry));
+        self.jumps.add(other.jumps);
     }
 
     fn add_outcome(&mut self, twin: TwinId, outcome: Result<Option<HistoryEntry>, Refusal>) {
@@ -121,7 +126,10 @@ fn largest_factor(before: &Value, after: &Value) -> f64 {
     }
 }
 
-fn write_of(tags: Option<&Value>, desired: Option<&Value>) -> TwinCommand {
+/// The merge patches of `tags` and `desired`.
+type Patches<'a> = (Option<&'a Value>, Option<&'a Value>);
+
+fn write_of((tags, desired): Patches<'_>) -> TwinCommand {
     let merge = |patch: &Value| SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) };
     TwinCommand::SteerBriefly { tags: tags.map(merge), desired: desired.map(merge), precondition: Precondition::None }
 }
@@ -134,6 +142,7 @@ impl Changes {
     /// The plan is invalid or has a list; or a site moved meanwhile, so that a retry is needed.
     pub async fn preview(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         check_plan(plan)?;
+        check_start(plan, self.cell.clock().wall())?;
         if plan.desired.is_some() || plan.method.is_some() {
             self.check_contents(plan).await?;
         }
@@ -160,6 +169,13 @@ impl Changes {
         }
 
         Ok(preview)
+    }
+
+    /// Finds the prices that a plan with a condition would move.
+    #[boxed_future]
+    pub(crate) async fn price_jumps(&self, plan: &ChangePlan) -> Result<PriceJumps, Refusal> {
+        let price = self.prices()?.zip(plan.desired.as_ref()).and_then(|(prices, desired)| prices.first_in(desired));
+        Ok(if price.is_some() { self.preview_in_all_cells(plan).await?.jumps } else { PriceJumps::default() })
     }
 
     pub(crate) async fn preview_in_all_cells(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
@@ -205,7 +221,7 @@ impl Changes {
 
         let _permit = self.cell.scan_permit().await?;
         let try_all = move |this: &Self| {
-            this.try_writes(&twins, |_| write_of(plan.tags.as_ref(), plan.desired.as_ref()), &mut preview)?;
+            this.try_writes(&twins, |_| (plan.tags.as_ref(), plan.desired.as_ref()), &mut preview)?;
             Ok(ChangeTaskDone::Previewed { preview: Box::new(preview), next })
         };
         self.read_blocking(try_all).await
@@ -232,27 +248,40 @@ impl Changes {
                 if let (TwinLocation::Site(site), FleetChangeAction::Merge { tags, desired }) = (&location, work) {
                     *preview.sites.entry(site.clone()).or_default() += 1;
                     twins.push(twin);
-                    writes.push(write_of(tags.as_ref(), desired.as_ref()));
+                    writes.push((tags, desired));
                 }
                 locations.push(location);
             }
 
-            this.try_writes(&twins, |index| writes[index].clone(), &mut preview)?;
+            this.try_writes(&twins, |index| (writes[index].0.as_ref(), writes[index].1.as_ref()), &mut preview)?;
             Ok(ChangeTaskDone::PreviewedListed { locations, preview: Box::new(preview) })
         };
         self.read_blocking(try_all).await
     }
 
     /// Dry-runs a write on each twin, and adds the outcomes to `preview`. Does blocking I/O.
-    fn try_writes(
+    fn try_writes<'a>(
         &self,
         twins: &[TwinId],
-        write_of: impl Fn(usize) -> TwinCommand,
+        patches_of: impl Fn(usize) -> Patches<'a>,
         preview: &mut ChangePreview,
     ) -> Result<(), Refusal> {
+        let prices = self.prices()?;
         for (part, twins) in twins.chunks(PREVIEW_LOADED_TWINS).enumerate() {
-            let outcomes = DryRun(&self.cell).write(twins, |index| write_of(part * PREVIEW_LOADED_TWINS + index))?;
-            twins.iter().zip(outcomes).for_each(|(twin, outcome)| preview.add_outcome(twin.clone(), outcome));
+            let patches_of = |index| patches_of(part * PREVIEW_LOADED_TWINS + index);
+            let outcomes = DryRun(&self.cell).write(twins, |index| write_of(patches_of(index)))?;
+            let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
+            let rows = self.cell.reader().join_keys(&[Family::TwinHead, Family::TwinDesired], &keys);
+            let rows = rows.map_err(|error| unreadable("twins", error))?;
+
+            for (index, ((twin, outcome), rows)) in twins.iter().zip(outcomes).zip(&rows).enumerate() {
+                let stored = StoredTwin { head: rows.value(0), hot: None, desired: rows.value(1) };
+                if let (Some(prices), Ok(Some(_)), Some(_)) = (&prices, &outcome, stored.head.and(stored.desired)) {
+                    let (tags, desired) = patches_of(index);
+                    prices.count(&mut preview.jumps, twin, &stored, tags, desired)?;
+                }
+                preview.add_outcome(twin.clone(), outcome);
+            }
         }
         Ok(())
     }

@@ -20,13 +20,14 @@ use twin_price_list::{HeldValues, ListField};
 
 use crate::apply::{PatchOrder, SiteChangeOrder};
 use crate::feature::Changes;
-use crate::list::{ListedTwin, ListedTwinOutcome};
+use crate::list::{FoundPrices, ListedTwin, ListedTwinOutcome};
 use crate::list::{TaggedTwin, TwinLocation};
 use crate::model::ChangePlan;
 use crate::model::{ChangeTwinCounts, RolloutOptions};
 use crate::outcomes::{DeviceOutcome, OutcomesRequest};
 use crate::prefetch::{PrefetchOrder, SitePrefetch};
 use crate::preview::ChangePreview;
+use crate::prices::PriceJumps;
 use crate::site_cursors::SiteCursor;
 use crate::view::LateTwin;
 
@@ -71,7 +72,9 @@ twin_core::requests! {
             -> (Vec<TaggedTwin>, Option<String>) { Keys { twins, next } => (twins, next) },
         /// Locate these twins, and summarise the values that they have in `fields`.
         Inspect { twins: Vec<TwinId>, fields: Vec<ListField> }
-            -> (Vec<TwinLocation>, Vec<HeldValues>) { Inspected { locations, held } => (locations, held) },
+            -> (Vec<TwinLocation>, Vec<HeldValues>, Option<FoundPrices>) {
+                Inspected { locations, held, prices } => (locations, held, prices)
+            },
         /// Count the twins of these sites, applying the `appliedIf` and `failedIf` conditions in `options`.
         CountBy { number: u64, sites: Vec<SiteId>, options: RolloutOptions }
             -> (Vec<ChangeTwinCounts>, Vec<LateTwin>) { Counted { tallies, late } => (tallies, late) },
@@ -85,6 +88,9 @@ twin_core::requests! {
         /// confirmed content.
         CountAtGate { number: u64, sites: Vec<SiteId>, options: RolloutOptions }
             -> (Vec<ChangeTwinCounts>, Vec<LateTwin>) { Counted { tallies, late } => (tallies, late) },
+        /// Like [`Self::List`], and also count the prices that would move. Needs cluster version 7.
+        ListPrices { number: u64, twins: Vec<ListedTwin> }
+            -> (Vec<ListedTwinOutcome>, PriceJumps) { ListedPrices { outcomes, jumps } => (outcomes, jumps) },
     }
 }
 
@@ -111,13 +117,20 @@ pub enum ChangeTaskDone {
     /// Twins with their tags, and the cursor of the next page.
     Keys { twins: Vec<TaggedTwin>, next: Option<String> },
     /// The location of each twin, and for each requested field a summary of the twins' values.
-    Inspected { locations: Vec<TwinLocation>, held: Vec<HeldValues> },
+    Inspected {
+        locations: Vec<TwinLocation>,
+        held: Vec<HeldValues>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        prices: Option<FoundPrices>,
+    },
     /// The location of each twin, and the preview for the twins that were found.
     PreviewedListed { locations: Vec<TwinLocation>, preview: Box<ChangePreview> },
     /// The progress of each site that was asked to prefetch.
     Prefetched(BTreeMap<SiteId, SitePrefetch>),
     /// The cursors of the sites in which twins may still wait.
     PatchedSites(Vec<SiteCursor>),
+    /// One outcome per listed twin, and the prices that would move.
+    ListedPrices { outcomes: Vec<ListedTwinOutcome>, jumps: PriceJumps },
 }
 
 impl Changes {
@@ -136,14 +149,17 @@ impl Changes {
                 self.find_changed(lead, number, reverted, after).await
             }
             ChangeTask::List { number, twins } => {
-                let work = |ListedTwin { twin, tags, desired }| (twin, FleetChangeAction::Merge { tags, desired });
-                self.commit_listed(lead, number, twins.into_iter().map(work).collect(), true)
-                    .await
-                    .map(ChangeTaskDone::Listed)
+                let listed = self.commit_listed(lead, number, twins.into_iter().map(ListedTwin::work).collect(), true);
+                listed.await.map(|(outcomes, _)| ChangeTaskDone::Listed(outcomes))
             }
-            ChangeTask::Enlist { number, twins } => {
-                self.commit_listed(lead, number, twins, false).await.map(ChangeTaskDone::Listed)
+            ChangeTask::ListPrices { number, twins } => {
+                let listed = self.commit_listed(lead, number, twins.into_iter().map(ListedTwin::work).collect(), true);
+                listed.await.map(|(outcomes, jumps)| ChangeTaskDone::ListedPrices { outcomes, jumps })
             }
+            ChangeTask::Enlist { number, twins } => self
+                .commit_listed(lead, number, twins, false)
+                .await
+                .map(|(outcomes, _)| ChangeTaskDone::Listed(outcomes)),
             ChangeTask::PreviewListed(twins) => self.preview_listed(twins).await,
             ChangeTask::ReadKeys { tags, after } => self.read_keys(&tags, after).await,
             ChangeTask::Inspect { twins, fields } => self.inspect(twins, fields).await,
@@ -193,8 +209,11 @@ mod tests {
             ChangeTaskDone::Outcomes { outcomes: Vec::new(), next: None },
             ChangeTaskDone::Previewed { preview: Box::default(), next: None },
             ChangeTaskDone::Keys { twins: Vec::new(), next: None },
-            ChangeTaskDone::Inspected { locations: vec![TwinLocation::Moving], held: Vec::new() },
             ChangeTaskDone::PreviewedListed { locations: Vec::new(), preview: Box::default() },
         }
+
+        let locations = vec![TwinLocation::Moving];
+        let inspected = ChangeTaskDone::Inspected { locations: locations.clone(), held: Vec::new(), prices: None };
+        twin_core::request::assert_encoded_as(&inspected, "Inspected", &(locations, Vec::<HeldValues>::new()));
     }
 }

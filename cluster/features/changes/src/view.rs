@@ -26,6 +26,8 @@ pub struct ChangeView {
     pub twins: u64,
     /// The current wave, zero-based.
     pub wave: u32,
+    /// The change has not accepted a list yet, so an upload may replace its list.
+    pub takes_list: bool,
     /// The current wave is waiting for its gateways to fetch the content.
     pub is_prefetching: bool,
     /// The current wave has passed the rollout rule, and is waiting out its soak time.
@@ -105,6 +107,7 @@ impl ChangeView {
             hold: row.hold,
             twins: row.twins,
             wave: row.wave,
+            takes_list: row.stage == ChangeStage::Listing,
             is_prefetching: state == ChangeState::Running && row.stage == ChangeStage::Prefetching,
             is_soaking: state == ChangeState::Running && row.stage == ChangeStage::Soaking,
             made_at: row.made_at,
@@ -153,6 +156,9 @@ pub enum ChangeError {
     /// A change with this id exists, and has a different plan.
     #[error("change {0} already exists with a different definition: choose another id")]
     Exists(ChangeId),
+    /// A change with this id and plan was cancelled or reverted, or completed too long ago for a retry.
+    #[error("change {0} has already ended, so nothing was started: choose another id")]
+    Reused(ChangeId),
     /// The change does not accept a list: it has already begun or ended, or it does not select its twins by a list.
     #[error(
         "change {0} does not accept a list: it has already started, or selects its twins by a condition; choose another name"

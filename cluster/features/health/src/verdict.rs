@@ -328,7 +328,9 @@ fn renamed_devices(FaultCount { devices, twin, availability }: &FaultCount) -> P
 fn held_devices((devices, twin): &(u64, TwinId)) -> Problem {
     let including = if *devices > 1 { "including " } else { "" };
     let subject = devices_with(*devices, "keeps", "keep");
-    let message = format!("{subject} desired values that are newer than the restored backup, {including}{twin}.");
+    let message = format!(
+        "{subject} desired values that may be newer than the cluster's, which has lost recent writes, {including}{twin}."
+    );
     let remedy = "Send the current prices and settings again, then run `twinctl device release --all`.";
     Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::Held, *devices, message, remedy) }
 }

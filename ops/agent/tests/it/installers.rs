@@ -155,6 +155,9 @@ fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed
     let options = RestoreOptions::new(dir.join("backup"), dir.join("data"));
     restore(&options, |_, _| {}).unwrap();
     store.start_node();
+    for id in ["a", "b", "z"] {
+        store.rest().send("POST", &format!("twins/{id}/release"), &[], None).expect(204);
+    }
     until_answered(&store);
     wait_for("the restored twin", || store.ask("GET /v1/twins/z", "").1, |twin| twin["desired"] == json!({}));
     install(&store, "z", &firmware);

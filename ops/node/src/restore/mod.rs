@@ -45,9 +45,6 @@ pub struct RestoreOptions {
     /// The lineage of the restored cluster; `None` means the lineage that follows the backup's. Must be higher than any
     /// lineage that gateways have seen.
     pub lineage: Option<u64>,
-    /// Whether to hold devices: a device whose `desired` is newer than the backup's keeps those values until the hold
-    /// is released.
-    pub hold: bool,
     /// The state key, which decrypts the backup's sealed data and encrypts the CA's key.
     pub key: Option<StateKey>,
     /// Encrypt all restored data, which needs a key. An encrypted backup is restored encrypted regardless of this
@@ -59,7 +56,7 @@ impl RestoreOptions {
     /// The defaults for restoring the backup `from` into `data_dir`.
     pub fn new(from: impl Into<PathBuf>, data_dir: impl Into<PathBuf>) -> Self {
         let (from, data_dir) = (from.into(), data_dir.into());
-        Self { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false }
+        Self { from, data_dir, lineage: None, key: None, encrypt_state: false }
     }
 }
 
@@ -196,7 +193,7 @@ pub fn restore(
 
     let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(manifest.lineage));
     let backup_at = twin_core::time_text::parse_time(&manifest.created_at).unwrap_or_default();
-    let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?.of_backup(backup_at, options.hold);
+    let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?.of_backup(backup_at);
 
     let mut directory = RestoreDirectory::claim(&options.data_dir)?;
     // An encrypted backup stays encrypted, even if the operator forgot the flag.

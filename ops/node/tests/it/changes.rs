@@ -97,7 +97,7 @@ async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
     let price =
         |n: u8| client.get(&format!("twins/l-{n}")).expect(200).json()["properties"]["desired"]["price"].clone();
     let later =
-        json!({"id": "later", "where": "tags.n >= 0", "desired": {"price": 9}, "startAt": "2100-01-01T00:00:00Z"});
+        json!({"id": "later", "where": "tags.n >= 0", "desired": {"price": 3}, "startAt": "2100-01-01T00:00:00Z"});
     assert_eq!(client.post("changes", later).expect(201).json()["state"], "scheduled");
     let paused = client.send("POST", "changes/later/pause", &[("Content-Length", "0")], None).expect(200).json();
     assert_eq!((&paused["state"], paused["why"].is_string()), (&json!("paused"), true));
@@ -210,12 +210,12 @@ async fn faulty_list_lines_are_reported_before_any_twin_is_changed() {
 
     // A list that contains errors does not start its change until an operator resumes the change.
     client.post("changes", json!({"id": "rest", "list": true, "settle": "PT0S"})).expect(201);
-    let body = format!("{}\n{}\n", line("l-0", json!(8)), line("none", json!(8)));
+    let body = format!("{}\n{}\n", line("l-0", json!(7)), line("none", json!(7)));
     let kind = [("Content-Type", "application/x-ndjson")];
     client.send("PUT", "changes/rest/twins", &kind, Some(body.as_bytes())).expect(200);
     client.send("POST", "changes/rest/resume", &[("Content-Length", "0")], None).expect(200);
     client.wait_for("changes/rest", |change| change["state"] == "completed");
-    assert_eq!(price(0), json!(8));
+    assert_eq!(price(0), json!(7));
     world.node.shutdown().await;
 }
 

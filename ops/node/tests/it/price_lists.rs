@@ -1,7 +1,7 @@
 //! Price lists as files, and changes that conflict with later writes.
 
 use serde_json::{Value, json};
-use twin_core::numbers::WallTime;
+use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 
@@ -150,7 +150,7 @@ async fn later_wave_skips_properties_written_since_the_start_even_with_the_same_
     let world = TempNode::start().await;
     let client = &world.client();
     populate(client);
-    let start_at = rfc3339(WallTime::new(0));
+    let start_at = rfc3339(SystemClock::new().wall().minus_ms(3_600_000));
     let older = json!({"id": "older", "where": "tags.sku = '111'", "desired": {"price": 2, "name": "Tea"}, "startAt": start_at});
     client.post("changes", with_pilot(older)).expect(201);
     in_state(client, "older", "paused");

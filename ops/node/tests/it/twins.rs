@@ -36,7 +36,7 @@ async fn a_twin_is_registered_read_changed_and_deleted() {
     assert_eq!(patched["properties"]["desired"]["price"], 4);
     assert_eq!(patched["properties"]["desired"]["$version"], 2);
 
-    let replaced = client.put("twins/label-1", json!({"desired": {"led": true}})).expect(200).json();
+    let replaced = client.put("twins/label-1", json!({"tags": {}, "desired": {"led": true}})).expect(200).json();
     assert_eq!(replaced["tags"], json!({}));
     assert_eq!(replaced["properties"]["desired"]["price"], json!(null));
     assert_eq!(replaced["properties"]["desired"]["$version"], 3);

@@ -117,7 +117,8 @@ async fn each_wave_with_twins_needs_its_own_approval() {
     let fleet = Fleet::open().await;
     let waves =
         json!([{"sites": ["store"]}, {"percent": 1}, {"sites": ["near"]}, {"sites": ["far"]}, {"percent": 100}]);
-    let plan = json!({"id": "fw", "where": "true", "desired": {"firmware": 7}, "settle": "PT0S", "waves": waves, "approve": true});
+    let plan = json!({"id": "fw", "where": "true", "desired": {"firmware": 7}, "settle": "PT0S", "waves": waves, "approve": true,
+        "next": {"appliedPercent": 0}});
     fleet.0.client.post("changes", plan).expect(201);
     for (wave, next, verb) in [(1, "near", "approve"), (3, "far", "resume")] {
         let held = fleet.paused("fw");

@@ -60,6 +60,8 @@ pub(super) fn read(id: &ChangeId, body: &[u8]) -> Result<ChangePlan, HttpProblem
     let no_time =
         || HttpProblem::rule("time", "/startTime", "startTime must be a timestamp such as \"2026-12-24T00:00:00Z\"");
     let start_at = text(&mut given, "startTime")?.map(|at| parse_time(&at).ok_or_else(no_time)).transpose()?;
+    // An unset `DateTime` of .NET is the year 1.
+    let start_at = start_at.filter(|at| at.get() > 0);
     let execution_max_ms = match given.remove("maxExecutionTimeInSeconds") {
         None | Some(Value::Number(Number::Integer(0))) => None,
         Some(Value::Number(Number::Integer(limit @ 1..))) => {

@@ -95,7 +95,8 @@ fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
     let mut parts = FingerprintHasher(Context::new(&SHA256));
     match change {
         TwinCommand::Put { site, tags, desired, precondition } => {
-            parts.put(site.as_ref(), [Some(tags), Some(desired)], precondition);
+            let empty = Value::empty_object();
+            parts.put(site.as_ref(), [tags, desired].map(|section| section.as_ref().or(Some(&empty))), precondition);
         }
         TwinCommand::PutBriefly { site, tags, desired, precondition, .. } => {
             parts.put(site.as_ref(), [tags.as_ref(), desired.as_ref()], precondition);
@@ -180,7 +181,7 @@ impl FingerprintHasher {
 
     fn condition(&mut self, precondition: &Precondition) {
         match precondition {
-            Precondition::None => self.add("any"),
+            Precondition::None | Precondition::ExportedAt(_) => self.add("any"),
             Precondition::Exists => self.add("exists"),
             Precondition::Absent => self.add("absent"),
             Precondition::LastServedBy(gateway) => self.add(&format!("served by {gateway}")),

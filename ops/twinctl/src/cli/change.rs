@@ -13,6 +13,7 @@ pub(crate) enum ChangeCommand {
     ///
     /// The change runs in the background on the node. Repeating the command with the same id and options starts the
     /// change only once. With --from, the repeated command exits with 1, because its price list may differ.
+    /// The command also exits with 1 if the node holds the change, as for prices in cents.
     Start(Box<ChangeStartArgs>),
     /// List changes, newest first.
     List,
@@ -36,7 +37,8 @@ pub(crate) enum ChangeCommand {
     },
     /// Resume a paused change, or start a price list that was held back for invalid lines, skipping those lines.
     ///
-    /// After resuming, the --next and --halt thresholds are ignored for the waves that have already started.
+    /// After resuming, the --next and --halt thresholds are ignored for the waves that have already started. If
+    /// implausible prices paused the change, resuming accepts them.
     Resume {
         /// The change's id.
         id: String,
@@ -118,7 +120,8 @@ pub(crate) struct ChangeStartArgs {
     /// Show the --dry-run preview and ask for confirmation before starting.
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) confirm: bool,
-    /// Start no earlier than this time, such as 2026-12-24T00:00:00+01:00. A time without a zone is UTC.
+    /// Start no earlier than this time, such as 2026-12-24T00:00:00+01:00. It needs a zone, and must not be over a day
+    /// ago.
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
     /// A rollout wave: comma-separated sites, or a percentage of all twins such as 10%. Repeatable; waves run in the
@@ -126,7 +129,8 @@ pub(crate) struct ChangeStartArgs {
     #[arg(long = "wave", value_name = "WAVE")]
     pub(crate) waves: Vec<String>,
     /// Start the next wave only if at least this percentage of the current wave's devices has applied the change.
-    /// Offline devices that have not responded are left out of the total.
+    /// Offline devices that have not responded are left out of the total. [default: 90, unless --halt is given or the
+    /// change writes only tags]
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub(crate) next: Option<f64>,
     /// Pause the change if more than this percentage of the responding devices reject it.

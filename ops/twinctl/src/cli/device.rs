@@ -11,7 +11,7 @@ pub(crate) enum DeviceCommand {
     ///
     /// For a device that is already registered, prints its current connection string.
     Put(DeviceArgs),
-    /// Release devices held by `twind restore --hold`, so that they get their twins' full desired properties. First
+    /// Release devices held after a restore or recovery, so that they get their twins' full desired properties. First
     /// update the twins with the current values, such as prices.
     Release {
         /// The devices' ids.

@@ -123,7 +123,7 @@ pub(crate) struct EditPolicyArgs {
     #[arg(long, value_name = "POINTERS")]
     pub(crate) editable: Option<String>,
     /// Discard a person's local edit if one of these desired properties changed before the edit reached the cluster.
-    /// Initially /sku.
+    /// Initially /sku, which stands for all properties that are not editable.
     #[arg(long, value_name = "POINTERS")]
     pub(crate) edit_guards: Option<String>,
     /// How long an offline gateway keeps accepting the tokens of handheld terminals, from 1h to 7d. Initially 7d.

@@ -15,7 +15,7 @@ pub(crate) enum TwinCommand {
         #[command(flatten)]
         target: TwinPathArgs,
     },
-    /// Create a twin or replace its tags and desired properties; with --at, replace the value at one path.
+    /// Create a twin, or replace the sections given: tags, desired or both; with --at, replace the value at one path.
     Put {
         #[command(flatten)]
         target: TwinPathArgs,

@@ -156,8 +156,8 @@ fn a_condition_without_twins_is_a_failure_unless_the_change_is_scheduled() {
         (Operator::new(), ["change", "start", "prices", "--where", "tags.sku = 4703", "--desired", "{}"]);
     let ran = operator.run(&server.url(), &start);
     assert!(ran.code == 1 && ran.stderr.contains(r#""tags.sku = '4703'" matches 3 twins"#), "{ran:?}");
-    let ran = operator.run(&server.url(), &[&start[..], &["--at", "2099-01-05 06:00"]].concat());
-    assert!(ran.code == 0 && ran.stderr.contains("no time zone") && ran.stderr.contains("matches no twin"), "{ran:?}");
+    let ran = operator.run(&server.url(), &[&start[..], &["--at", "2099-01-05T06:00Z"]].concat());
+    assert!(ran.code == 0 && ran.stderr.contains("matches no twin"), "{ran:?}");
     assert!(ran.stdout.contains("2099-01-05 06:00:00 UTC, local time"), "{ran:?}");
 }
 

@@ -122,8 +122,7 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     };
     for (number, from) in [first].into_iter().chain(fetched).enumerate() {
         let data_dir = operator.path(&format!("restored-{number}"));
-        let options =
-            RestoreOptions { from, data_dir, lineage: None, hold: false, key: key.clone(), encrypt_state: false };
+        let options = RestoreOptions { from, data_dir, lineage: None, key: key.clone(), encrypt_state: false };
         let restored = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap();
         assert!(restored.missing_contents.is_empty());
         assert!(is_sealed(options.from.parent().unwrap()) && is_sealed(&options.data_dir));

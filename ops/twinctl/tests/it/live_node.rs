@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 use twin_node::NodeOptions;
+use twin_node_harness::http::Client;
 use twin_node_harness::{BlockingNode, client_of};
 
 use crate::twinctl::{Operator, Ran};
@@ -62,6 +63,10 @@ impl LiveNode {
     /// Patches a resource below `/api/v1/`.
     pub(crate) fn patch(&self, path: &str, body: Value) {
         client_of(&self.node).patch(path, body).expect(200);
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        client_of(&self.node)
     }
 
     pub(crate) fn url(&self) -> &str {

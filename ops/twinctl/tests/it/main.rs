@@ -22,6 +22,7 @@ mod live_node;
 mod nodes;
 mod object_store;
 mod pipes;
+mod prices;
 mod readings;
 mod requests;
 mod server;

@@ -6,7 +6,7 @@ use crate::server::{Server, json, problem};
 use crate::twinctl::Operator;
 
 const PREVIEW: &str = r#"{"twins":2,"sites":2,"waves":[],"unchanged":0,"refused":0,"refusals":[],"examples":[],"largest":[],"warnings":["as text"]}"#;
-const CHANGE: &str = r#"{"id":"fw","state":"paused","by":"admin","wave":2,"twins":2}"#;
+const CHANGE: &str = r#"{"id":"fw","state":"paused","by":"admin","begunAt":"t1","wave":2,"twins":2}"#;
 
 fn content() -> String {
     format!("content/{}", "ab".repeat(32))
@@ -40,7 +40,6 @@ fn only_content_in_several_waves_soaks_by_default() {
         server.asked();
         let body = next_body(&server);
         assert_eq!(value!([body["soak"], body["approve"]]), expected, "{options}");
-        assert_eq!(ran.stderr.contains("without --next"), expected[0].is_string() && expected[1].is_null(), "{ran:?}");
     }
 }
 

@@ -80,7 +80,7 @@ fn hold_and_release(is_in_backup: bool, released: &str) {
     agent.until_desired("249");
     node.kill();
 
-    restore(&path("backup"), &path("restored"), &["--hold"]).unwrap();
+    restore(&path("backup"), &path("restored"), if is_in_backup { &[] } else { &["--hold"] }).unwrap();
     let node = start("restored");
     assert_eq!(node.request("GET", "audit", None).1["entries"][0]["what"], "restore");
     until_fridge(&node, |twin| twin["site"] == "store");

@@ -229,6 +229,7 @@ fn demo_chain_has_offline_store_alarm_and_late_rollout() {
     assert_eq!(json!([rollout["state"], rollout["late"][0]["site"]]), json!(["running", "store-04"]), "{rollout}");
     let negative = json!({"id": "negative", "where": "deviceId = 'store-02-label-02'", "desired": {"price": -1}});
     rest.send(&Request::new(twin_client::Method::POST, ApiPath::new("changes")).json(negative)).unwrap();
+    rest.resume_change("negative").unwrap();
     let negative = wait_for("a branch answers", || get("changes/negative"), |change| change["state"] == "completed");
     assert_eq!(negative["counts"]["rejected"], 1, "{negative}");
     assert_eq!(get("sites/store-04")["title"], "Genoa Market");

@@ -268,8 +268,10 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
         let before = lost.get(id).map_or_default(versions);
         assert!(versions(twin).iter().zip(before).all(|(now, before)| *now > before), "{id}");
     }
-    // The desired price has reverted to the backup's value, and the device receives it.
+    // The device gets the backup's price only once it is released.
     let converged = || node.request("GET", "twins/g0-d0", None).1["convergence"]["/price"]["state"].clone();
+    assert_eq!(converged(), "pending");
+    node.expect(204, "POST", "twins/g0-d0/release", None);
     until("the restored price is applied", || converged() == "applied");
     node.expect(200, "PATCH", "twins/g0-d0", Some(json!({"desired": {"price": 10}})));
     until("a new price is applied", || converged() == "applied");

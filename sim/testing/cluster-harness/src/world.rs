@@ -142,7 +142,12 @@ pub fn twin(id: &str) -> TwinId {
 
 /// The command that puts an empty twin.
 pub fn put(precondition: Precondition) -> TwinCommand {
-    TwinCommand::Put { site: None, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
+    TwinCommand::Put {
+        site: None,
+        tags: Some(Value::empty_object()),
+        desired: Some(Value::empty_object()),
+        precondition,
+    }
 }
 
 /// Unwraps the document in an answer.

@@ -20,7 +20,7 @@ pub(crate) const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" f
 fn sheet(rows: &str) -> String {
     let mut xml = String::from("<worksheet><sheetData>");
     for (row, cells) in (1..).zip(rows.lines()) {
-        write!(xml, r#"<row r="{row}">"#).unwrap();
+        write!(xml, r#"<row r="{row}" hidden="{}">"#, cells.contains("hidden")).unwrap();
         for (column, cell) in ('A'..).zip(cells.split(';')).filter(|(_, cell)| !cell.is_empty()) {
             let (value, style) = cell.split_once('@').unwrap_or((cell, "0"));
             let content = match value.split_at(1) {
@@ -92,6 +92,13 @@ fn cells_are_read_as_the_spreadsheet_shows_them() {
         let styles = STYLES.replace("0000", scaling);
         assert_eq!(read(workbook(&[("One", "'id;'price\n'a;2490@1")], &styles), "{}", ""), "rounded-number 2 price");
     }
+}
+
+#[test]
+fn a_hidden_row_is_invalid_only_in_its_own_sheet_and_conflicts_with_no_visible_row() {
+    let sheets = [("One", "'id;'price\n'a;1\n'hidden;2"), ("Two", "'id;'price;'note\n'b;3;'hidden\n'b;4")];
+    assert_eq!(read(workbook(&sheets, STYLES), "{}", "sheet One"), r#"a {"price":1}; hidden-row 3"#);
+    assert_eq!(read(workbook(&sheets, STYLES), "{}", "sheet Two"), r#"b {"price":4}; hidden-row 2"#);
 }
 
 #[test]

@@ -90,7 +90,7 @@ pub struct ListColumn {
     /// `month-first`.
     pub r#type: Option<String>,
     /// How the column's type was determined: by an `option`, from the `twins`' current values, or from the file's
-    /// `cells`.
+    /// `cells`. `none` if no line that has a value finds a twin.
     pub type_from: Option<String>,
 }
 

@@ -37,7 +37,7 @@ pub struct ChangeInput<V = Value> {
     #[cfg_attr(feature = "openapi", schema(value_type = Option<ChangeMethod>))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<ChangeMethod<V>>,
-    /// The earliest start time, by the node's clock.
+    /// The earliest start time, by the node's clock. It needs a time zone, and must not be over a day ago.
     #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<String>,
@@ -45,8 +45,8 @@ pub struct ChangeInput<V = Value> {
     #[cfg_attr(feature = "openapi", schema(max_items = 16))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waves: Option<Vec<ChangeWave>>,
-    /// The condition for starting the next wave, checked once all devices have responded or `settle` has elapsed. If
-    /// omitted, the next wave always starts at that point.
+    /// The condition for starting the next wave, checked once all devices have responded or `settle` has elapsed.
+    /// Without `next` and `halt`, 90 % are required, unless the change writes only tags.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<ChangeNext>,
     /// The condition that pauses the change, checked continuously.
@@ -132,7 +132,8 @@ pub struct ChangeWave {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ChangeNext {
     /// Percentage of devices that must have applied the change. Offline devices that have not responded do not count.
-    #[cfg_attr(feature = "openapi", schema(minimum = 0.01, maximum = 100))]
+    /// With 0, the next wave starts even if no device responds.
+    #[cfg_attr(feature = "openapi", schema(minimum = 0, maximum = 100))]
     pub applied_percent: f64,
 }
 

@@ -85,7 +85,7 @@ impl Gateway {
 
     /// Like [`Gateway::open`], but resumes from the desired state that the application has stored: for each device, the
     /// version and value of its latest [`DesiredChange`](crate::DesiredChange). The node then sends only later changes.
-    /// After `twind restore --hold`, devices keep these values even if the gateway has restarted.
+    /// After a restore of the cluster, devices keep these values even if the gateway has restarted.
     pub fn open_with_desired(
         options: Options,
         stored: Vec<(TwinId, crate::Version, crate::Value)>,

@@ -141,7 +141,7 @@ impl Client {
         found(self.send(&Request::get(path(id)?)).and_then(|response| response.json()), "twin-not-found")
     }
 
-    /// Creates a twin in `site` or the default site. If the twin exists, replaces its `tags` and `desired`.
+    /// Creates a twin in `site` or the default site. If the twin exists, replaces the sections that `update` has.
     pub fn put_twin(&self, id: &str, site: Option<&str>, update: &Update) -> Result<Written, Error> {
         let mut body = update.sections();
         body.extend(site.map(|site| ("site".to_owned(), site.into())));

@@ -11,6 +11,8 @@ use twin_client::{
     Ca, Cause, ChangeMethod, ChangePlan, ChangeState, Client, ConvergenceState, Enrolment, Error, SiteSettings, Twin,
     TwinFilter, Update, WaitFor, Wave,
 };
+use twin_core::clock::{Clock as _, SystemClock};
+use twin_core::time_text::rfc3339;
 use twin_gateway::{Credentials, Gateway, MethodAnswer, TwinId};
 use twin_testkit::blocking::until;
 
@@ -69,7 +71,7 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
     plan.id = "prices".into();
     plan.condition = Some("site = 'default'".to_owned());
     plan.desired = Some(json!({"price": 2}));
-    plan.start_at = Some("2020-01-01T00:00:00Z".to_owned());
+    plan.start_at = Some(rfc3339(SystemClock::new().wall().minus_ms(3_600_000)));
     plan.waves = vec![Wave::Sites(vec!["default".to_owned()]), Wave::Percent(100.0)];
     plan.next_applied_percent = Some(98.0);
     plan.halt_rejected_percent = Some(2.0);

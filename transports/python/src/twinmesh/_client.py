@@ -120,7 +120,7 @@ class AsyncTwinClient(AsyncBase):
         if_match: str | None = None,
         key: str | None = None,
     ) -> Twin:
-        """Registers a twin, or replaces both its `desired` and its `tags`: an omitted one is emptied. `if_match` is the twin's `etag`."""
+        """Registers a twin, or replaces its `desired`, its `tags` or both: an omitted one stays. `if_match` is the twin's `etag`."""
         body, headers = given(site=site, desired=desired, tags=tags), given(**{"if-match": if_match})
         return cast(Twin, await self._json("PUT", "/twins/{}", twin_id, json=body, headers=headers, key=key))
 

@@ -149,7 +149,7 @@ impl<B: SessionBackend> ServerSession<B> {
                 saw: item.saw,
                 may_create: self.grant.enrolment_open,
                 is_new: item.stay.boot == self.boot,
-                knows: item.knows.into(),
+                knows: item.knows,
             };
             let bytes = weight::command_bytes();
             let reply = collector.reply(index);

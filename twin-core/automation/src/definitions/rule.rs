@@ -190,6 +190,12 @@ impl Rule {
         }
     }
 
+    /// Returns true if the end of a `during` period ends the rule, as it ends an offer. An alarm must outlast the
+    /// period, and `until` states another end.
+    pub(crate) const fn ends_with_period(&self) -> bool {
+        self.during.is_some() && self.severity.is_none() && self.until.is_none()
+    }
+
     /// Returns true if the report carries a value that the rule reads.
     pub(crate) fn reads_any(&self, report: &twin_core::report::PackedReport) -> bool {
         let mut read = self.reads().filter(|(kind, _)| *kind == SectionKind::Reported);

@@ -397,5 +397,6 @@ fn edit_of(site: &StoreSite, turn: BehaviourTurn, changes: Vec<PropertyEdit>, de
     let guards = guards.map(|path| (path.clone(), lookup(desired, path).cloned().unwrap_or_default())).collect();
     let id = site.next_id();
     let author = EditAuthor::Behaviour(turn);
-    Edit { id, author, changes, guards, tags_version: <_>::default(), is_live: site.is_connected }
+    let (tags_version, desired_version) = Default::default();
+    Edit { id, author, changes, guards, tags_version, is_live: site.is_connected, desired_version }
 }

@@ -8,8 +8,10 @@ use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::Severity;
+use twin_core::content::names_in_value;
 use twin_core::ids::{DefinitionName, GatewayName, TokenName, TwinId};
 use twin_core::merge::merge_patch;
+use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -139,6 +141,8 @@ record! {
         /// Whether the box has stayed connected since it made the edit. If not, the cell treats the edit as older than
         /// every change that is being rolled out.
         pub is_live: bool,
+        /// The version of `desired` that the box knew. 0 for a rule or a behaviour, and from an agent of 0.4.0.
+        pub desired_version: Version = Version::new(0),
     }
 }
 
@@ -314,6 +318,25 @@ impl Edit {
             }
         }
         Ok(())
+    }
+
+    /// Adds the properties that are not editable to the guards, if the policy guards them all and as far as they fit.
+    /// The box then shows the edit on no other product while it awaits the verdict.
+    pub(crate) fn guard_others(&mut self, policy: &EditPolicy, desired: &Value) {
+        // Keep two bytes for the longer header of the array.
+        let mut room = EDIT_BYTES_MAX.saturating_sub(encode(self).len() + 2);
+        for op in ops_of_patch(desired.clone()).into_iter().filter(|_| policy.guards_all()) {
+            let Op::Set { path, value } = op else { continue };
+            let bytes = encode(&(&path, &value)).len();
+            if bytes <= room
+                && !policy.is_editable(&path)
+                && value.as_object().is_none()
+                && names_in_value(&value).is_empty()
+            {
+                room -= bytes;
+                self.guards.push((path, value));
+            }
+        }
     }
 
     /// Returns true if a guard's value in `desired` differs from the value that the box recorded in the edit. A guard

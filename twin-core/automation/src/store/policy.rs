@@ -17,7 +17,7 @@ record! {
         /// The desired properties that the store may edit, including their descendants.
         pub editable: Vec<Path>,
         /// The desired properties that identify what a device represents, such as `sku`. A person's edit is overruled
-        /// if any guard has changed since the edit was made.
+        /// if any guard has changed since the edit was made. See also [`Self::guards_all`].
         pub guards: Vec<Path>,
         /// How long a box honours handhelds' tokens without contact to the cell, counted in the box's running time.
         pub offline_for_ms: u64,
@@ -31,6 +31,12 @@ impl Default for EditPolicy {
 }
 
 impl EditPolicy {
+    /// With the default guards, every property that is not editable guards a person's edit, since any of them may name
+    /// the product.
+    pub(crate) fn guards_all(&self) -> bool {
+        self.guards == Self::default().guards
+    }
+
     /// May the store edit this property?
     pub fn is_editable(&self, path: &Path) -> bool {
         self.editable.iter().any(|editable| editable.covers(path))

@@ -77,6 +77,11 @@ impl EditQueue {
         self.revision
     }
 
+    /// The version of the committed `desired`.
+    pub(super) const fn version(&self) -> Version {
+        Version::new(self.version)
+    }
+
     /// The desired properties that the device sees; `None` if it sees the committed `desired` without an overlay.
     pub const fn shown(&self) -> Option<&Value> {
         self.shown.as_ref()

@@ -52,7 +52,7 @@ pub(super) struct Evaluation {
     /// Whether the values or rules have changed since the last evaluation.
     #[serde(skip)]
     has_changes: bool,
-    /// A rule's condition holds, but the current time is outside the rule's `during` periods.
+    /// A rule waits for one of its `during` periods to begin or end.
     #[serde(skip)]
     awaits_period: bool,
     /// Another box has started a rule, so the device may have reported newer values to that box than this box has
@@ -300,6 +300,7 @@ impl StoreTwin {
             changes: write.iter().flat_map(|write| &write.values).map(change).collect(),
             guards: Vec::new(),
             tags_version: <_>::default(),
+            desired_version: <_>::default(),
             is_live: site.is_connected,
         };
         if edit.check_shape().is_err() {
@@ -347,6 +348,10 @@ impl Evaluation {
             let mut conditions = rule.conditions(fields(ids, desired, &self.heard), &before);
             if conditions.starts && !before.is_active && !site.is_in_force(rule) {
                 conditions.starts = false;
+                self.awaits_period = true;
+            }
+            if rule.ends_with_period() && (before.is_active || conditions.starts) {
+                conditions = if site.is_in_force(rule) { conditions } else { Conditions::OVER };
                 self.awaits_period = true;
             }
 

@@ -90,15 +90,17 @@ impl StoreTwin {
         }
 
         let guard = |path: &Path| (path.clone(), lookup(&before, path).cloned().unwrap_or_default());
-        let edit = Edit {
+        let mut edit = Edit {
             id: site.next_id(),
             author,
             changes,
             guards: site.policy().guards.iter().map(guard).collect(),
             tags_version: self.assignment.as_ref().map_or_default(|assignment| assignment.tags_version),
             is_live: site.is_connected,
+            desired_version: self.queue.version(),
         };
         self.check(site, &edit, &before)?;
+        edit.guard_others(site.policy(), &before);
 
         if !self.queue.make_room(PEOPLES_EDITS_MAX) {
             return Err(Overruling::new(

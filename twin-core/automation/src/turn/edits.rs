@@ -4,9 +4,14 @@
 //! repeated edit changes nothing.
 
 use twin_core::alarm::Severity;
+use twin_core::content::names_in_value;
 use twin_core::history::Author;
 use twin_core::ids::GatewayName;
 use twin_core::json::compact_len;
+use twin_core::merge::ops_of_patch_at;
+use twin_core::numbers::Version;
+use twin_core::op::Op;
+use twin_core::path::Path;
 use twin_core::section::Section;
 use twin_core::twin::WriteCheck;
 use twin_core::value::{Members, Value};
@@ -18,12 +23,14 @@ use super::tracked::Tracked;
 use super::turn::Turn;
 use crate::agenda::EditMark;
 use crate::alarm::AlarmSource;
+use crate::definitions::Rule;
 use crate::ending::Ending;
 use crate::fields::TwinFields;
 use crate::limits::{ALARM_DETAILS_BYTES_MAX, EDIT_MARKS_MAX, GATEWAY_EDIT_MARKS_MAX, RECORDED_VALUE_BYTES_MAX};
 use crate::request::TwinResponse;
 use crate::store::{
-    Assignment, Edit, EditAuthor, EditRecord, Outcome, Overruling, PropertyEdit, SubmittedEdit, Verdict, lookup,
+    Assignment, Edit, EditAuthor, EditPolicy, EditRecord, Outcome, Overruling, PropertyEdit, SubmittedEdit, Verdict,
+    lookup,
 };
 
 const OVERRULED_ALARM: &str = "edit-overruled";
@@ -188,9 +195,32 @@ fn check_edit(turn: &Turn<'_, '_>, submitted: &SubmittedEdit, desired: &Value) -
     {
         return Err(Overruling::new("twin-changed", format_args!("{guard} has changed since the edit was made")));
     }
-    edit.conflict(desired).map_or(Ok(()), |change| {
-        Err(Overruling::new("conflict", format_args!("{} was changed in the cluster", change.path)))
+    if let Some(change) = edit.conflict(desired) {
+        return Err(Overruling::new("conflict", format_args!("{} was changed in the cluster", change.path)));
+    }
+
+    changed_since(turn, edit, policy).map_or(Ok(()), |path| {
+        Err(Overruling::new("twin-changed", format_args!("{path} has changed since the edit was made")))
     })
+}
+
+/// Finds a property that is not editable and has changed since the edit was made, if the policy guards all such
+/// properties. Contents and the values of rules do not count, since they follow from other values.
+fn changed_since(turn: &Turn<'_, '_>, edit: &Edit, policy: &EditPolicy) -> Option<Path> {
+    if edit.desired_version == Version::default() || !policy.guards_all() {
+        return None;
+    }
+
+    let ops = turn.hooked.twin().desired_since(edit.desired_version)?.ops.into_iter().flat_map(|op| match op {
+        Op::Replace { path, value } => ops_of_patch_at(&path, value),
+        op => vec![op],
+    });
+    let is_exempt = |op: &Op| {
+        policy.is_editable(op.path())
+            || turn.selected_rules().flat_map(Rule::writes).any(|written| written.covers(op.path()))
+            || matches!(op, Op::Set { value, .. } if value.as_object().is_some() || !names_in_value(value).is_empty())
+    };
+    ops.filter(|op| !is_exempt(op)).map(|op| op.path().clone()).next()
 }
 
 fn write_edit(turn: &mut Turn<'_, '_>, gateway: &GatewayName, edit: &Edit) -> Result<(), Overruling> {

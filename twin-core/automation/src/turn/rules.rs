@@ -307,7 +307,7 @@ impl Rules<'_> {
         phase: &RulePhase,
         start_age_ms: Option<u64>,
     ) -> Conditions {
-        match &rule.trigger {
+        let conditions = match &rule.trigger {
             Trigger::Condition { .. } => {
                 let conditions = rule.conditions(TwinFields::Live(turn.hooked.twin()), phase);
                 let starts = conditions.starts && start_age_ms.is_none_or(|age_ms| follow_schedule(turn, rule, age_ms));
@@ -324,7 +324,11 @@ impl Rules<'_> {
                     && (phase.is_active || could_have_been_heard(turn, watch, rule, *for_ms));
                 Conditions { starts, ends: !is_silent, ..Conditions::default() }
             }
-        }
+        };
+
+        let is_over =
+            rule.ends_with_period() && (phase.is_active || conditions.starts) && !follow_schedule(turn, rule, 0);
+        if is_over { Conditions::OVER } else { conditions }
     }
 
     /// Counts a rule's start or end, and opens or clears its alarm as of `due`.

@@ -18,7 +18,9 @@ pub(super) const FAILED_ALARM: &str = "template-failed";
 pub(super) fn complete_command(definitions: &Definitions, id: &TwinId, command: &mut TwinCommand) -> Option<Twin> {
     let (site, tags, desired) = match command.bare_mut() {
         TwinCommand::Once(once) => return complete_command(definitions, id, &mut once.change),
-        TwinCommand::Put { site, tags, desired, .. } => (site, tags, Some(desired)),
+        TwinCommand::Put { site, tags, desired, .. } => {
+            (site, tags.get_or_insert_with(Value::empty_object), Some(desired.get_or_insert_with(Value::empty_object)))
+        }
         TwinCommand::PutBriefly { site, tags, desired, precondition, credentials } => {
             // Imports, moves and replacements use this command too, and must not get default `desired` values such as a
             // price.

@@ -35,7 +35,8 @@ fn story(edits: &[&str], tags: &str, desired: &str) -> (String, String) {
 fn the_conflict_table() {
     for (edits, desired, outcomes, prices) in [
         (vec![CHEAP], "{}", "accepted", "1.99 1.49"),
-        (vec![CHEAP], r#"{"font": "bold"}"#, "accepted", "1.99 1.49"),
+        (vec![CHEAP], r#"{"fan": true}"#, "accepted", "1.99 1.49"),
+        (vec![CHEAP], r#"{"ean": "4002"}"#, "twin-changed", "1.99 1.49 1.99"),
         (vec![CHEAP], CHEAP, "accepted", "1.99 1.49"),
         (vec![CHEAP, CHEAPER], "{}", "accepted accepted", "1.99 1.49 1.29"),
         (vec![CHEAP, CHEAPER], DEAR, "conflict conflict", "1.99 1.49 1.29 2.49"),
@@ -56,6 +57,29 @@ fn a_label_that_was_reassigned_at_the_same_price_overrules_the_edit() {
     store.cell.patch("{}", r#"{"sku": "B"}"#).unwrap();
     store.pull();
     assert_eq!(store.shown(), store.cell.desired(), "the other product never shows the edited price");
+}
+
+#[test]
+fn by_default_every_other_property_guards_an_edit_except_contents_and_the_values_of_rules() {
+    let outcome = |guards: &str, meanwhile: &dyn Fn(&mut StoreBox)| {
+        let mut cell = Fridge::with_rule(r#"{"when": "properties.reported.temperature > 8", "desired": {"light": 1}}"#);
+        cell.patch("{}", r#"{"product": {"ean": "4001"}}"#).unwrap();
+        let mut store = StoreBox::new(cell);
+        store.policy = PolicyChange::parse(&json(guards)).unwrap().apply(store.policy.clone());
+        store.sync();
+
+        store.edit(CHEAP);
+        meanwhile(&mut store);
+        store.pull();
+        (store.shown().contains("1.49"), store.reconnect().join(" "))
+    };
+    let reassign = |store: &mut StoreBox| store.cell.patch("{}", r#"{"product": {"ean": "4002"}}"#).unwrap();
+    let image = format!(r#"{{"image": "content/{}"}}"#, "ab".repeat(32));
+
+    assert_eq!(outcome("{}", &reassign), (false, "twin-changed".to_owned()));
+    assert_eq!(outcome(r#"{"guards": ["/shelf"]}"#, &reassign), (true, "accepted".to_owned()));
+    assert_eq!(outcome("{}", &|store| store.cell.report(12)).1, "accepted");
+    assert_eq!(outcome("{}", &|store| store.cell.patch("{}", &image).unwrap()), (true, "accepted".to_owned()));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Rules with `during`. Second 0 is a Friday at 08:00 UTC.
 
+use std::time::Duration;
+
 use crate::fridge::Fridge;
+use crate::store_box::StoreBox;
 
 const HOUR: u64 = 3600;
 /// The test time, in seconds, of Sunday at 01:00 UTC: the hour at which Europe changes to and from summer time.
@@ -67,4 +70,42 @@ fn a_site_without_a_zone_fails_towards_alarming() {
     let mut fridge = fridge(r#"{"days": ["mon"]}"#);
     fridge.report(12);
     assert_eq!(fridge.open_alarms(), ["warm"]);
+}
+
+/// A rule that sets a price from 09:00 to 10:00, with further `members`.
+fn offer(members: &str) -> String {
+    format!(
+        r#"{{"when": "properties.reported.temperature > 8", "during": {{"from": "09:00", "to": "10:00"}},
+            "desired": {{"price": 0.99}}, "otherwise": {{"price": 1.99}} {members}}}"#
+    )
+}
+
+#[test]
+fn an_offer_ends_with_its_period_unless_it_has_an_alarm_or_until() {
+    let until = r#", "until": "properties.reported.temperature < 0""#;
+    for (members, ends) in [("", true), (r#", "for": "PT20M""#, true), (r#", "alarm": {}"#, false), (until, false)] {
+        let mut label = Fridge::with_rule(&offer(members));
+        label.set_zone(0, 0, 0);
+        label.report(12);
+
+        let offered = [2 * HOUR - 1, 2, 24 * HOUR - 60].map(|seconds| {
+            label.wait(seconds);
+            label.desired().contains("0.99")
+        });
+        assert_eq!(offered, [true, !ends, true], "{members}");
+    }
+}
+
+#[test]
+fn an_offline_box_ends_an_offer_with_its_period() {
+    let mut store = StoreBox::new(Fridge::with_rule(&offer(r#", "run": "store""#)));
+    let start = store.cell.now();
+    store.hear(12);
+
+    for minutes in [61, 119, 121] {
+        store.site.synchronised_time = Some(start.plus(Duration::from_mins(minutes)));
+        store.wait(60);
+        store.save();
+    }
+    assert_eq!(store.prices, ["1.99", "0.99", "1.99"]);
 }

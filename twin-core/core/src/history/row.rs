@@ -58,8 +58,12 @@ impl History {
 
     /// Appends an entry, and returns the encoded row. Shortens the entry if it is too large by itself, and drops the
     /// oldest entries that no longer fit.
-    pub fn append(mut self, NewHistoryEntry { incarnation, mut entry, .. }: NewHistoryEntry) -> Bytes {
+    pub fn append(mut self, NewHistoryEntry { incarnation, mut entry, inherited, .. }: NewHistoryEntry) -> Bytes {
         const ROOM: usize = HISTORY_BYTES_MAX - ROW_OVERHEAD_BYTES;
+        if !inherited.is_empty() {
+            self.entries = inherited.iter().map(encode).collect();
+        }
+
         let weight = |entry: &Bytes| entry.len() + ENTRY_OVERHEAD_BYTES;
         let mut encoded = encode(&entry);
         if weight(&encoded) > ROOM {

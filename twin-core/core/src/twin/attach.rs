@@ -15,11 +15,11 @@ use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::availability::{AvailabilityState, DeviceAvailability};
-use crate::command::{CommandAnswer, KnownDesired, LatestAttachment, MessageSender};
+use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
 use crate::mark::{HighWaterMark, StayRelation};
-use crate::numbers::{AttachmentNo, Seq, WallTime};
+use crate::numbers::{AttachmentNo, Seq, Version, WallTime};
 use crate::recovery::{LINEAGE_SPAN, carried_over};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
@@ -31,7 +31,7 @@ pub(super) struct AttachAttempt {
     pub(super) saw: AttachmentNo,
     /// The stay was opened in the gateway's current boot.
     pub(super) is_new: bool,
-    pub(super) knows: KnownDesired,
+    pub(super) knows: Version,
 }
 
 impl Twin {
@@ -65,13 +65,11 @@ impl Twin {
         }
 
         let mut existing = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
-        // The twin may have been missing from a restored backup. So if the latest restore holds devices (lets them keep
-        // their newer values), hold this device too. The exception is a gateway whose version of `desired` is from the
-        // current lineage and not above the floor: such a version belongs to a twin that was deleted after the restore.
+        // A gateway has a copy of a twin that a restore, a recovery or a rolled-back disk has lost, so hold the device.
+        // The exception is a version from the current lineage that is not above the floor: that twin was deleted.
         let floor = context.floor.get();
-        if attaching.knows.may_be_held
-            && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
-        {
+        let knows = attaching.knows.get();
+        if knows > 0 && !(floor - floor % LINEAGE_SPAN..=floor).contains(&knows) {
             existing.desired.hold_all(false);
         }
 
@@ -87,12 +85,11 @@ impl ExistingTwin {
     fn attach(&mut self, attaching: &AttachAttempt, context: StepContext) -> Result<CommandEffect, Refusal> {
         let is_first = self.mark_of(&attaching.sender).is_none();
         let mut effect = self.attach_stay(attaching, context)?;
-        if let CommandAnswer::Attached { desired_version, lost_to: None, .. } = &mut effect.answer
-            && let Some(desired) = self.desired.after_attach(attaching.knows.version, is_first)
-        {
-            *desired_version = desired.section().version();
-            self.desired = desired.into();
-            effect.changed.insert(RowKind::Desired);
+        if matches!(effect.answer, CommandAnswer::Attached { lost_to: None, .. }) {
+            self.follow_copy(attaching.knows, is_first, context, &mut effect);
+        }
+        if let CommandAnswer::Attached { desired_version, .. } = &mut effect.answer {
+            *desired_version = self.desired.section().version();
         }
         Ok(effect)
     }

@@ -136,7 +136,8 @@ impl ExistingTwin {
 
     fn applied(&mut self, version: Version) -> CommandEffect {
         let version = version.min(self.desired.section().version());
-        if version <= self.head.acked {
+        // A version below the delta floor may be from a hold that has ended, and then lacked the held properties.
+        if version <= self.head.acked || version < self.desired.floor() {
             return CommandEffect::done(ChangedRows::NONE);
         }
         self.head.acked = version;
@@ -249,11 +250,18 @@ impl ExistingTwin {
     }
 
     /// Stores the device's model id or status reason, or gives its AWS shadows their own versions.
-    pub(super) fn note(&mut self, note: DeviceNote) -> Result<CommandEffect, Refusal> {
+    pub(super) fn note(&mut self, note: DeviceNote, context: StepContext) -> Result<CommandEffect, Refusal> {
         let (kept, text, what) = match note {
             DeviceNote::Model(text) => (&mut self.head.model_id, text, "the model id"),
             DeviceNote::StatusReason(text) => (&mut self.head.status_reason, text, "the status reason"),
-            DeviceNote::OwnShadowVersions => return Ok(self.begin_shadow_versions()),
+            DeviceNote::OwnShadowVersions => {
+                let mut effect = self.begin_shadow_versions();
+                // An AWS client with several things attaches none. Its first use after a restore decides on the hold.
+                if self.hot.mark.as_ref().is_none_or(|mark| super::direct::is_direct(&mark.gateway)) {
+                    self.follow_copy(Version::default(), false, context, &mut effect);
+                }
+                return Ok(effect);
+            }
         };
         if text.len() > NOTE_BYTES_MAX {
             let message = format!("{what} has {} bytes, which exceeds the limit of {NOTE_BYTES_MAX}", text.len());

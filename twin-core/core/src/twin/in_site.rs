@@ -30,7 +30,8 @@ impl Twin {
     fn check_sets_no_job(&self, command: &TwinCommand) -> Result<(), Refusal> {
         let sets_job = match command.bare() {
             TwinCommand::Once(once) => return self.check_sets_no_job(&once.change),
-            TwinCommand::Put { desired, .. } | TwinCommand::PutBriefly { desired: Some(desired), .. } => {
+            TwinCommand::Put { desired: Some(desired), .. }
+            | TwinCommand::PutBriefly { desired: Some(desired), .. } => {
                 is_job_written(self.desired(), &Path::root(), desired)
             }
             TwinCommand::Steer { desired: Some(change), .. }

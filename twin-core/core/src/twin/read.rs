@@ -1,12 +1,14 @@
 //! Read access to a twin: its document, views, sections and open calls.
 
+use std::borrow::Cow;
+
 use super::Twin;
 use crate::alarm::Alarms;
-use crate::command::CommandAnswer;
+use crate::command::{CommandAnswer, DesiredDelta};
 use crate::convergence::ConvergenceInputs;
 use crate::document::TwinDocument;
 use crate::ids::GatewayId;
-use crate::numbers::Incarnation;
+use crate::numbers::{Incarnation, Version};
 use crate::path::Path;
 use crate::refusal::Refusal;
 use crate::rows::UnansweredCall;
@@ -69,8 +71,13 @@ impl Twin {
                 return Err(Refusal::NotFound { twin: self.id.to_string() });
             }
             ViewAudience::Site(_) => None,
-            ViewAudience::BackOffice => Some((&existing.head, existing.gateway())),
+            ViewAudience::BackOffice | ViewAudience::Device => Some((&existing.head, existing.gateway())),
         };
+        let desired = match audience {
+            ViewAudience::BackOffice => Cow::Borrowed(existing.desired.section()),
+            ViewAudience::Device | ViewAudience::Site(_) => existing.desired.for_device(),
+        };
+
         Ok(pack(&ViewFields {
             incarnation: existing.head.incarnation,
             attachment: existing.hot.attachment,
@@ -78,10 +85,11 @@ impl Twin {
             delivered: existing.head.delivered,
             acked: existing.head.acked,
             rejections: &existing.head.rejections,
-            desired: existing.desired.section(),
+            desired: &desired,
             reported: &existing.hot.reported,
             office,
             shadow_versions: existing.head.shadow_versions.as_deref(),
+            held: &existing.desired.held_paths(),
         }))
     }
 
@@ -103,6 +111,11 @@ impl Twin {
     /// The desired properties, or `None` if the twin does not exist.
     pub fn desired(&self) -> Option<&Section<Versioned>> {
         Some(self.existing.as_deref()?.desired.section())
+    }
+
+    /// The changes of `desired` since a version, or `None` if the twin does not exist.
+    pub fn desired_since(&self, version: Version) -> Option<DesiredDelta> {
+        Some(self.existing.as_deref()?.desired.delta(version))
     }
 
     /// The stored size of the reported properties, in bytes; 0 if the twin does not exist.
@@ -149,6 +162,7 @@ impl Twin {
             delivered: existing.head.delivered,
             acked: existing.head.acked,
             rejections: &existing.head.rejections,
+            held: existing.desired.held_paths(),
         })
     }
 

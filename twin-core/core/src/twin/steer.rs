@@ -8,11 +8,11 @@ use crate::convergence::rejection_applies;
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::delta::Desired;
 use crate::event::TwinEventKind;
-use crate::history::{HistoryEntry, SectionDiff};
+use crate::history::{HistoryEntry, NewHistoryEntry, SectionDiff};
 use crate::ids::SiteId;
 use crate::later_writes::WriteOrder;
 use crate::numbers::ChangeOrder;
-use crate::numbers::{Floor, Version};
+use crate::numbers::{Floor, Version, WallTime};
 use crate::op::Op;
 use crate::path::Path;
 use crate::refusal::Refusal;
@@ -26,7 +26,9 @@ impl Twin {
     pub(super) fn check_precondition(&self, precondition: &Precondition) -> Result<(), Refusal> {
         let failed = |message: String| Err(Refusal::PreconditionFailed { message });
         match (precondition, self.existing.as_deref()) {
-            (Precondition::None, _) | (Precondition::Exists, Some(_)) | (Precondition::Absent, None) => Ok(()),
+            (Precondition::None | Precondition::ExportedAt(_), _)
+            | (Precondition::Exists, Some(_))
+            | (Precondition::Absent, None) => Ok(()),
             (Precondition::Exists, None) => failed(format!("If-Match: *, but there is no twin {}", self.id)),
             (Precondition::Absent, Some(_)) => failed(format!("If-None-Match: *, but twin {} already exists", self.id)),
             (Precondition::AnyOf(etags), None) => {
@@ -50,6 +52,22 @@ impl Twin {
         }
     }
 
+    /// Changes `tags` and `desired` of an existing twin, if the precondition holds. The caller fills in the answer.
+    pub(super) fn steer_if(
+        &mut self,
+        tags: Option<SectionChange>,
+        desired: Option<SectionChange>,
+        precondition: &Precondition,
+        context: StepContext,
+    ) -> Result<CommandEffect, Refusal> {
+        self.check_precondition(precondition)?;
+        let existing = self.existing_mut()?;
+        if let Precondition::ExportedAt(etag) = precondition {
+            existing.check_export(etag, tags.as_ref(), desired.as_ref())?;
+        }
+        existing.steer(tags, desired, context, None)
+    }
+
     /// Carries out a put: creates the twin, or replaces its given sections. Returns the effect, and whether the twin
     /// was created. The caller fills in the answer.
     pub(super) fn put(
@@ -62,11 +80,11 @@ impl Twin {
     ) -> Result<(CommandEffect, bool), Refusal> {
         self.check_precondition(precondition)?;
         let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
-        if let Some(existing) = self.existing.as_deref_mut() {
+        if let Some(existing) = &self.existing {
             if site.is_some_and(|site| site != existing.head.site) {
                 return Err(Refusal::OtherSite { site: existing.head.site.clone() });
             }
-            return Ok((existing.steer(tags.map(whole), desired.map(whole), context, None)?, false));
+            return Ok((self.steer_if(tags.map(whole), desired.map(whole), precondition, context)?, false));
         }
         let site = site.unwrap_or_else(SiteId::default_site);
         let or_empty = |section: Option<Value>| section.unwrap_or_else(Value::empty_object);
@@ -151,16 +169,33 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
-    /// Ends the hold that lets a device keep its newer `desired` after a restore. Ending the hold is not recorded as a
-    /// write in `later_writes`, so open multi-twin changes still apply to the twin.
-    pub(super) fn release(&mut self) -> CommandEffect {
-        if !self.desired.may_be_held() {
-            return CommandEffect::unchanged(CommandAnswer::Duplicate);
+    /// Completes the history entry of the latest step.
+    pub(super) fn history_entry(&self, entry: HistoryEntry, is_first: bool, now: WallTime) -> Box<NewHistoryEntry> {
+        let entry = HistoryEntry { version: self.version(), at: now, ..entry };
+        Box::new(NewHistoryEntry { incarnation: self.head.incarnation, is_first, entry, inherited: Vec::new() })
+    }
+
+    /// Checks [`Precondition::ExportedAt`].
+    fn check_export(
+        &self,
+        etag: &str,
+        tags: Option<&SectionChange>,
+        desired: Option<&SectionChange>,
+    ) -> Result<(), Refusal> {
+        let numbers: Vec<_> = etag.split('-').map(str::parse::<u64>).collect();
+        let [Ok(incarnation), Ok(tags_version), Ok(desired_version)] = numbers[..] else { return Ok(()) };
+        let is_outdated = incarnation == self.head.incarnation.get()
+            && (changes_newer(&self.head.tags, tags_version, tags)?
+                || changes_newer(self.desired.section(), desired_version, desired)?);
+        if !is_outdated {
+            return Ok(());
         }
-        let effect = CommandEffect::done(RowKind::Desired);
-        let Some(ops) = self.desired.release() else { return effect };
-        let version = self.desired.section().version();
-        effect.event(TwinEventKind::Desired { version, ops, gateway: self.gateway().cloned() })
+
+        let message = format!(
+            "the twin has changed since it was exported with the etag \"{etag}\", and the line would undo that: export \
+             it again, or remove `etag` from the line to overwrite the twin"
+        );
+        Err(Refusal::PreconditionFailed { message })
     }
 
     /// Builds the brief answer to a write: the twin's versions and etag.
@@ -251,6 +286,16 @@ impl ExistingTwin {
 
         Ok(effect)
     }
+}
+
+/// Whether the section is newer than `version`, and `change` would change it.
+fn changes_newer<S: PropertyMetadata>(
+    section: &Section<S>,
+    version: u64,
+    change: Option<&SectionChange>,
+) -> Result<bool, Refusal> {
+    let Some(change) = change.filter(|_| section.version().get() > version) else { return Ok(false) };
+    Ok(section.clone().apply(section.ops_of(change.clone())?, section.updated())?.is_some())
 }
 
 /// Builds a section whose first version already holds `value`. To do so, applies `value` to an empty section at the

@@ -2,6 +2,8 @@
 //! both in lockstep suffices. The result equals that of [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) on
 //! the decoded sections.
 
+use std::collections::BTreeSet;
+
 use super::plain::value;
 use super::stored::{EnteredNode, StoredSection, key, skip};
 use super::{ViewError, ViewParts};
@@ -53,6 +55,7 @@ struct MemberCursor<'a> {
 struct ConvergenceWalk<'a, 'p> {
     parts: &'p ViewParts<'a>,
     rejections: Vec<DesiredRejection>,
+    held: BTreeSet<Path>,
     keys: Vec<&'a str>,
     found: Vec<PropertyConvergence>,
 }
@@ -64,7 +67,8 @@ pub(super) fn properties(parts: &ViewParts<'_>) -> Result<Vec<PropertyConvergenc
         return Ok(Vec::new());
     }
     let (reported, _, left) = parts.reported.enter_root()?;
-    let mut walk = ConvergenceWalk { parts, rejections: parts.rejections()?, keys: Vec::new(), found: Vec::new() };
+    let rejections = parts.rejections()?;
+    let mut walk = ConvergenceWalk { parts, rejections, held: parts.held()?, keys: Vec::new(), found: Vec::new() };
     walk.members(
         &mut MemberCursor { reader: desired, left: members },
         Some(MemberCursor { reader: reported, left }),
@@ -164,8 +168,13 @@ impl<'a> ConvergenceWalk<'a, '_> {
         let version = changed.version.ok_or(MalformedMsgpack::Expected("a version"))?;
         let set_at = changed.at.ok_or(MalformedMsgpack::Expected("a time"))?;
         let rejections = &self.rejections;
-        let covered = (!rejections.is_empty()).then(|| Path::from_keys(self.keys.iter().copied()));
-        let state = derive(rejections, covered.as_ref(), version, same, self.parts.acked(), self.parts.delivered());
+        let needs_path = !rejections.is_empty() || !self.held.is_empty();
+        let path = needs_path.then(|| Path::from_keys(self.keys.iter().copied()));
+        let state = if path.as_ref().is_some_and(|path| self.held.contains(path)) {
+            Convergence::Pending
+        } else {
+            derive(rejections, path.as_ref(), version, same, self.parts.acked(), self.parts.delivered())
+        };
         self.found.push(PropertyConvergence { pointer: pointer(&self.keys), version, set_at, state });
         Ok(())
     }

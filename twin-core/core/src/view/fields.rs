@@ -3,16 +3,19 @@
 //! **Invariant:** a field has the same value as in [`Twin::document`](crate::twin::Twin::document) of the same twin;
 //! the property tests compare the two.
 
+use std::collections::BTreeSet;
+
 use super::converge::{PackedConvergenceInputs, state_at};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, skip, text};
 use super::{SectionWalk, TwinView, ViewError};
 use crate::availability::StoredAvailability;
 use crate::convergence::{Convergence, derive};
+use crate::delta::Desired;
 use crate::fleet_change::{FleetChangedProperty, PropertyAfterChange};
 use crate::msgpack::{MsgpackReader, MsgpackToken};
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::path::Path;
-use crate::rows::{FORMAT, RowKind};
+use crate::rows::{FORMAT, RowKind, decode};
 use crate::section::{PackedReported, SectionKind};
 use crate::value::{Number, Value};
 
@@ -144,9 +147,21 @@ impl<'a> StoredTwin<'a> {
 
     /// Is the device held after a restore, so that it keeps the desired values that it received after the backup?
     pub fn is_held(&self) -> Result<bool, ViewError> {
-        let (mut reader, 5..) = row(self.desired, RowKind::Desired, 1)? else { return Ok(false) };
+        Ok(self.restored()?.map(|mut reader| reader.bool()).transpose()?.unwrap_or(false))
+    }
+
+    /// See [`Desired::held_paths`].
+    fn held_paths(&self) -> Result<BTreeSet<Path>, ViewError> {
+        let Some(row) = self.restored()?.and(self.desired) else { return Ok(BTreeSet::new()) };
+        let desired = decode::<Desired>(RowKind::Desired, row).map_err(|error| ViewError::Record(error.to_string()))?;
+        Ok(desired.held_paths())
+    }
+
+    /// A reader at the first field of the state that `desired` keeps after a restore; `None` if there is none.
+    fn restored(&self) -> Result<Option<MsgpackReader<'a>>, ViewError> {
+        let (mut reader, 5..) = row(self.desired, RowKind::Desired, 1)? else { return Ok(None) };
         skip(&mut reader, 4)?;
-        Ok(reader.next_item()? != MsgpackToken::Null && reader.bool()?)
+        Ok((reader.next_item()? != MsgpackToken::Null).then_some(reader))
     }
 
     /// When a section last changed, or when the twin was created if the section has never changed.
@@ -187,6 +202,10 @@ impl<'a> StoredTwin<'a> {
     /// The convergence state of a property; `None` if the path is neither a leaf nor an empty nested object of
     /// `desired`.
     pub fn convergence(&self, at: &Path) -> Result<Option<Convergence>, ViewError> {
+        if self.held_paths()?.contains(at) {
+            return Ok(Some(Convergence::Pending));
+        }
+
         let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         rest.raw()?;
         let delivered = Version::new(rest.unsigned()?);
@@ -277,7 +296,7 @@ impl<'a> StoredTwin<'a> {
         out.extend_from_slice(if fields < 10 { &[0] } else { listens });
         put_section(&mut out, tags);
         out.extend_from_slice(self.raw_availability()?);
-        Ok(TwinView::new(out.into()))
+        Ok(super::pack::finish(out, None, &self.held_paths()?))
     }
 
     fn head(&self) -> Result<HeadRowPrefix<'a>, ViewError> {

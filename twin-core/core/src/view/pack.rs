@@ -1,5 +1,7 @@
 //! Writes a view in one pass, into one buffer, from a twin's in-memory rows.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::Serialize;
 
@@ -8,6 +10,7 @@ use crate::aws::ShadowVersions;
 use crate::convergence::DesiredRejection;
 use crate::ids::GatewayId;
 use crate::numbers::{AttachmentNo, Incarnation, Version};
+use crate::path::Path;
 use crate::rows::HeadRow;
 use crate::section::{PackedReported, Section, Versioned};
 
@@ -26,11 +29,12 @@ pub(crate) struct ViewFields<'a> {
     pub(crate) reported: &'a PackedReported,
     pub(crate) office: Option<(&'a HeadRow, Option<&'a GatewayId>)>,
     pub(crate) shadow_versions: Option<&'a ShadowVersions>,
+    pub(crate) held: &'a BTreeSet<Path>,
 }
 
 pub(crate) fn pack(shown: &ViewFields<'_>) -> TwinView {
     let mut out = Vec::with_capacity(HEAD_BYTES + shown.reported.size_bytes());
-    out.push(if shown.shadow_versions.is_some() { 0x9a } else { 0x99 });
+    out.push(0x99);
     for number in [
         shown.incarnation.get(),
         shown.attachment.get(),
@@ -57,8 +61,15 @@ pub(crate) fn pack(shown: &ViewFields<'_>) -> TwinView {
         }
     }
 
-    if let Some(versions) = shown.shadow_versions {
-        record(&mut out, versions);
+    finish(out, shown.shadow_versions, shown.held)
+}
+
+/// Completes a view that has its first nine fields. Most twins need neither of the later fields.
+pub(super) fn finish(mut out: Vec<u8>, shadow_versions: Option<&ShadowVersions>, held: &BTreeSet<Path>) -> TwinView {
+    if shadow_versions.is_some() || !held.is_empty() {
+        out[0] = 0x9b;
+        record(&mut out, &shadow_versions);
+        record(&mut out, &held);
     }
     TwinView { packed: Bytes::from(out) }
 }

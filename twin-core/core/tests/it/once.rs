@@ -129,7 +129,7 @@ fn a_retried_put_briefly_replays_the_outcome_that_created_the_twin() {
     let mut bench = Bench::new();
     let brief = |n| match put(n) {
         TwinCommand::Put { site, tags, desired, precondition } => {
-            TwinCommand::PutBriefly { site, tags: Some(tags), desired: Some(desired), precondition, credentials: None }
+            TwinCommand::PutBriefly { site, tags, desired, precondition, credentials: None }
         }
         other => panic!("{other:?}"),
     };
@@ -213,8 +213,8 @@ fn a_retry_applies_to_a_recreated_twin_unless_its_precondition_fails() {
     let mut bench = Bench::new();
     let create = || TwinCommand::Put {
         site: None,
-        tags: Value::empty_object(),
-        desired: desired(1),
+        tags: Some(Value::empty_object()),
+        desired: Some(desired(1)),
         precondition: Precondition::Absent,
     };
     bench.once("bound", 1, create()).unwrap();

@@ -167,7 +167,7 @@ impl GatewayBackend {
             return reply.send(Err(refusal));
         }
 
-        if let TwinCommand::Attach { sender, may_create, knows, .. } = &mut command {
+        if let TwinCommand::Attach { sender, may_create, .. } = &mut command {
             let inside = match self.cell.gates.enter(&sender.gateway.site) {
                 Ok(inside) => inside,
                 Err(refusal) => return reply.send(Err(refusal)),
@@ -180,7 +180,6 @@ impl GatewayBackend {
                 Err(refusal) => return reply.send(Err(refusal)),
             };
             if *may_create {
-                knows.may_be_held = knows.version.get() > 0 && self.cell.registry().holds_devices();
                 reply = inside.until_answered(reply);
             }
 

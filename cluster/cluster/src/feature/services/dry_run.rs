@@ -2,10 +2,12 @@
 
 use twin_core::command::TwinCommand;
 use twin_core::history::HistoryEntry;
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::Floor;
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
+use twin_core::value::Members;
 
 use crate::cell::grains::load_many;
 use crate::feature::FeatureContext;
@@ -37,6 +39,16 @@ impl DryRun<'_> {
             .enumerate()
             .map(|(index, twin)| try_on(index, twin?))
             .collect())
+    }
+
+    /// The desired values that the hooks give a new twin with these tags.
+    pub fn initial_desired(self, twin: &TwinId, site: &SiteId, tags: &Members) -> Members {
+        self.0.cell.store.hooks().iter().flat_map(|hook| hook.initial_desired(twin, site, tags)).collect()
+    }
+
+    /// The units that the hooks know for properties.
+    pub fn units(self) -> Vec<(Path, String)> {
+        self.0.cell.store.hooks().iter().flat_map(|hook| hook.units()).collect()
     }
 
     /// Simulates a command that creates a twin, assuming that the id is free. Changes nothing.

@@ -165,11 +165,10 @@ impl LineageRecovery {
         Self { keeps_nodes: true, ..self }
     }
 
-    /// Declares that the rows come from a backup that began at `backup_at`. If `holds` is true, a device whose
-    /// `desired` is newer than the backup's keeps its own values.
+    /// Declares that the rows come from a backup that began at `backup_at`.
     #[must_use]
-    pub fn of_backup(self, backup_at: WallTime, holds: bool) -> Self {
-        Self { backup_at: Some(backup_at), raise: self.raise.holding_desired(holds), ..self }
+    pub fn of_backup(self, backup_at: WallTime) -> Self {
+        Self { backup_at: Some(backup_at), ..self }
     }
 
     /// The default lineage after `from`.
@@ -222,7 +221,7 @@ impl LineageRecovery {
                     cluster::ClusterRowKind::Cluster => {
                         let mut row: ClusterRow = decode("cluster", &value)?;
                         if let Some(backup_at) = self.backup_at {
-                            row.backups.add_restore(backup_at, self.to, self.raise.holds_desired() == Some(true));
+                            row.backups.add_restore(backup_at, self.to);
                         }
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
                         // The new cluster has one cell, and no site move in progress.

@@ -29,16 +29,16 @@ record! {
         pub at: WallTime,
         /// The new lineage that the restore created.
         pub lineage: u64,
-        /// Whether devices keep a `desired` that is newer than the backup's.
+        /// Whether devices keep a `desired` that is newer than the backup's. False only for a restore by 0.4.0.
         pub holds: bool,
     }
 }
 
 impl BackupHistory {
     /// Records a restore. Its `at` is a placeholder until the restored node first starts.
-    pub(crate) fn add_restore(&mut self, backup_at: WallTime, lineage: u64, holds: bool) {
+    pub(crate) fn add_restore(&mut self, backup_at: WallTime, lineage: u64) {
         self.last_backup_at = Some(backup_at);
-        self.restores.push(Restore { backup_at, at: backup_at, lineage, holds });
+        self.restores.push(Restore { backup_at, at: backup_at, lineage, holds: true });
         self.restores.drain(..self.restores.len().saturating_sub(crate::limits::RESTORES_KEPT));
     }
 }
@@ -52,12 +52,6 @@ impl RegistryHandle {
     /// Reads the backup history from the local registry.
     pub fn backup_history(&self) -> Result<BackupHistory, Refusal> {
         Ok(self.node.registry.cluster()?.backups)
-    }
-
-    /// Whether the latest restore lets devices keep a `desired` that is newer than the backup's.
-    pub(crate) fn holds_devices(&self) -> bool {
-        self.lineage() > 1
-            && self.backup_history().is_ok_and(|history| history.restores.last().is_some_and(|restore| restore.holds))
     }
 
     /// Commits the start time of a completed backup. Must be called on the active node.

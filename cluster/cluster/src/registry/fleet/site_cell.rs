@@ -79,7 +79,7 @@ impl Fleet {
         let create = if is_returning {
             TwinCommand::PutBriefly { site, tags: None, desired: None, precondition, credentials: None }
         } else {
-            TwinCommand::Put { site, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
+            TwinCommand::Put { site, tags: None, desired: None, precondition }
         };
         match cell.call(&twin, create, 0).await {
             Err(Refusal::PreconditionFailed { .. }) if !replaces => return Err(twin_exists()),

@@ -15,7 +15,6 @@ use twin_consensus::boxed_future;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_core::value::Value;
 
 use super::inbox::Inbox;
 use crate::feature::Automation;
@@ -84,12 +83,7 @@ impl Automation {
             };
         }
 
-        let put = TwinCommand::Put {
-            site: Some(site),
-            tags: Value::empty_object(),
-            desired: Value::empty_object(),
-            precondition: Precondition::Absent,
-        };
+        let put = TwinCommand::Put { site: Some(site), tags: None, desired: None, precondition: Precondition::Absent };
         match self.cell.call(twin, put, 0, limit).await {
             Ok(_) | Err(Refusal::PreconditionFailed { .. } | Refusal::OtherSite { .. }) => Ok(()),
             Err(refusal) => Err(refusal),

@@ -13,20 +13,17 @@ use twin_core::content::names_in_value;
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
-use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::section::SectionKind;
-use twin_core::value::Value;
-use twin_core::view::StoredTwin;
-use twin_price_list::{ColumnReading, HeldValues, LineFaults, ListField, ListProblem, PriceList, RowPatches};
-use twin_storage::families::{list_line, twin_head};
+use twin_price_list::{ColumnReading, LineFaults, ListProblem, PriceList, RowPatches};
+use twin_storage::families::list_line;
 use twin_storage::{Family, RowChange};
 
+use super::inspection::Inspection;
 use super::upload::check_twin_count;
 use super::{ChangeList, TwinLocation};
-use crate::checks::{check_line, not_uploaded};
+use crate::checks::check_line;
 use crate::limits::LIST_PART_TWINS;
-use crate::tasks::{ChangeTaskDone, change_task};
+use crate::tasks::change_task;
 use crate::{ChangePreview, Changes};
 
 /// The result of checking a list file.
@@ -59,6 +56,8 @@ struct CheckedList {
     is_valid: Vec<bool>,
     /// The number of twins that the valid rows select.
     twins: u64,
+    /// Whether any price jumps. Only then can the list's prices pause the change.
+    has_jump: bool,
 }
 
 impl CheckedList {
@@ -78,7 +77,7 @@ impl CheckedList {
 }
 
 /// A pass over the twins that a list selects.
-struct Selection<'a> {
+pub(super) struct Selection<'a> {
     changes: &'a Changes,
     list: &'a PriceList,
     /// The index of the next row, if the list selects twins by id.
@@ -93,13 +92,13 @@ struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    async fn new(changes: &'a Changes, list: &'a PriceList) -> Result<Self, Refusal> {
+    pub(super) async fn new(changes: &'a Changes, list: &'a PriceList) -> Result<Self, Refusal> {
         let hold = if list.keys().is_some() { Some(Placement(&changes.cell).hold_sites().await?) } else { None };
         Ok(Self { changes, list, row: 0, cells: changes.cell.cell_ids()?, after: None, hold, ready: Vec::new() })
     }
 
     /// Returns the next batch of twins, each with the index of its row. A list of ids may name twins that do not exist.
-    async fn next(&mut self) -> Result<Option<Vec<(TwinId, usize)>>, Refusal> {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<(TwinId, usize)>>, Refusal> {
         let list = self.list;
         let Some(keys) = list.keys() else {
             let rows = self.row..list.row_count().min(self.row + LIST_PART_TWINS);
@@ -135,6 +134,12 @@ impl Changes {
     /// A cell has no leader, or a site moved meanwhile.
     pub async fn preview_list(&self, list: PriceList) -> Result<(ListReport, ChangePreview), Refusal> {
         let checked = self.check_list(list).await?;
+        let preview = self.preview_checked(&checked).await?;
+        Ok((checked.report, preview))
+    }
+
+    #[boxed_future]
+    async fn preview_checked(&self, checked: &CheckedList) -> Result<ChangePreview, Refusal> {
         let mut preview = ChangePreview::default();
         let mut selection = Selection::new(self, &checked.list).await?;
         while checked.twins > 0
@@ -148,76 +153,61 @@ impl Changes {
             self.ask_cells_of(&work, |(twin, work)| (twin, work.size_bytes()), change_task::PreviewListed, outcomes_of)
                 .await?;
         }
-        Ok((checked.report, preview))
+        Ok(preview)
     }
 
     /// Finds the list's twins, infers the column types from their values, and converts every row once.
     #[boxed_future]
     async fn check_list(&self, list: PriceList) -> Result<CheckedList, Refusal> {
         let list = Arc::new(list);
-        let mut sites = BTreeMap::new();
-        let fields = list.fields();
-        let mut twins_of_rows = vec![0_u32; list.row_count()];
-        let mut held = vec![HeldValues::default(); fields.len()];
-        let mut selection = Selection::new(self, &list).await?;
-
-        while let Some(selected) = selection.next().await? {
-            let (twins, rows): (Vec<TwinId>, Vec<usize>) = selected.into_iter().unzip();
-            let outcomes_of = |(locations, of_part): (Vec<TwinLocation>, Vec<_>)| {
-                held.iter_mut().zip(of_part).for_each(|(all, part)| all.merge(part));
-                locations.into_iter().map(TwinLocation::outcome).collect()
-            };
-            let task = |twins| change_task::Inspect { twins, fields: fields.clone() };
-            for (row, site) in
-                rows.into_iter().zip(self.ask_cells_of(&twins, |twin| (twin, 0), task, outcomes_of).await?)
-            {
-                if let Some(site) = site {
-                    twins_of_rows[row] += 1;
-                    *sites.entry(site).or_default() += 1;
-                }
-            }
-        }
-
-        if sites.is_empty() {
+        let found = self.inspect_list(&list).await?;
+        if found.sites.is_empty() {
             let problems = Box::pin(self.misnamed_keys(&list)).await?;
             if !problems.is_empty() {
                 let report = ListReport { problems, ..ListReport::default() };
-                return Ok(CheckedList { list, report, is_valid: Vec::new(), twins: 0 });
+                return Ok(CheckedList { list, report, is_valid: Vec::new(), twins: 0, has_jump: false });
             }
         }
 
-        self.read_blocking(move |this| this.convert_list(list, &held, &twins_of_rows, sites)).await
+        self.read_blocking(move |this| this.convert_list(list, found)).await
     }
 
     /// Infers the columns' types, validates every row, and collects the faults. Does blocking I/O.
-    fn convert_list(
-        &self,
-        list: Arc<PriceList>,
-        held: &[HeldValues],
-        twins_of_rows: &[u32],
-        sites: BTreeMap<SiteId, u64>,
-    ) -> Result<CheckedList, Refusal> {
+    fn convert_list(&self, list: Arc<PriceList>, found: Inspection) -> Result<CheckedList, Refusal> {
+        let Inspection { held, prices: former, twins_of_rows, sites, other_sites } = found;
         let has_twins: Vec<bool> = twins_of_rows.iter().map(|twins| *twins > 0).collect();
         let all_sites = self.site_ids()?;
         let is_site = |text: &str| all_sites.contains(text.as_bytes());
-        let (columns, problems) = match list.column_readings(held, &has_twins, &is_site) {
-            Ok(columns) => (columns, Vec::new()),
-            Err(problems) => (Vec::new(), problems),
-        };
+        let (columns, problems) =
+            match (list.column_readings(&held, &has_twins, &is_site), &former.example, self.prices()?) {
+                (Ok(columns), Some(price), Some(prices)) => {
+                    let problems = list.misnamed_prices(&columns, &held, price, |path| prices.is_price(path));
+                    (columns, problems)
+                }
+                (Ok(columns), ..) => (columns, Vec::new()),
+                (Err(problems), ..) => (Vec::new(), problems),
+            };
 
         let mut faults = list.faults().clone();
         let mut is_valid = Vec::new();
         let mut twins = 0;
         let mut names_content = false;
+        let mut has_jump = false;
         for row in (0..list.row_count()).filter(|_| problems.is_empty()) {
             let patches = list.patches(row, &columns);
             let desired = patches.as_ref().ok().and_then(|patches| patches.desired.as_ref());
             let with_content = desired.filter(|desired| !names_in_value(desired).is_empty());
             names_content |= with_content.is_some();
-            let missing = self.missing_content(with_content)?;
+            has_jump |= desired.is_some_and(|desired| former.has_jump(row, desired));
+
+            let content_fault = self.content_fault(with_content)?;
             let converted = patches.and_then(|RowPatches { tags, desired }| {
-                missing
-                    .map_or_else(|| check_line(tags.as_ref(), desired.as_ref()), |content| Err(not_uploaded(content)))
+                if let Some((site, named)) = other_sites.get(&row).zip(list.site(row).filter(|named| is_site(named))) {
+                    let detail = format!("the line names site {named}, but the twin is in site {site}");
+                    return Err(ListProblem::new("other-site", detail));
+                }
+                content_fault
+                    .map_or_else(|| check_line(tags.as_ref(), desired.as_ref()), Err)
                     .map_err(|refusal| ListProblem::new(refusal.code(), refusal.to_string()))
             });
             is_valid.push(converted.is_ok());
@@ -241,6 +231,7 @@ impl Changes {
             report: ListReport { problems, faults, columns, sites, names_content },
             is_valid,
             twins,
+            has_jump,
         })
     }
 
@@ -248,45 +239,6 @@ impl Changes {
     fn site_ids(&self) -> Result<BTreeSet<Bytes>, Refusal> {
         let rows = self.cell.reader().rows(Family::Site, &[]);
         rows.map(|row| Ok(row.map_err(|error| unreadable("sites", error))?.0)).collect()
-    }
-
-    /// Handles [`change_task::Inspect`]: locates the twins, and collects the values that they hold in `fields`.
-    pub(crate) async fn inspect(&self, twins: Vec<TwinId>, fields: Vec<ListField>) -> Result<ChangeTaskDone, Refusal> {
-        self.cell.confirm_committed().await?;
-        let read = move |this: &Self| {
-            let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
-            let rows = this.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &keys);
-            let mut locations = Vec::new();
-            let mut held = vec![HeldValues::default(); fields.len()];
-
-            for (twin, rows) in twins.iter().zip(&rows.map_err(|error| unreadable("twins", error))?) {
-                let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
-                // A twin with a missing row counts as absent, so that it does not fail the whole list.
-                let location = this.locate(twin, stored.hot.and(stored.desired).and(stored.head))?;
-                for kind in [SectionKind::Tags, SectionKind::Desired]
-                    .into_iter()
-                    .filter(|_| matches!(location, TwinLocation::Site(_)))
-                {
-                    let mut of_section =
-                        fields.iter().zip(&mut held).filter(|(field, _)| field.section() == kind).peekable();
-                    if of_section.peek().is_none() {
-                        continue;
-                    }
-                    let section = stored.value(kind, &Path::root()).map_err(|error| unreadable(twin, error))?;
-                    let section = section.unwrap_or_else(Value::empty_object);
-                    for (field, held) in of_section {
-                        let reported = stored
-                            .scalar(SectionKind::Reported, &field.path)
-                            .map_err(|error| unreadable(twin, error))?;
-                        held.add(field, twin.as_str(), &section, reported);
-                    }
-                }
-                locations.push(location);
-            }
-
-            Ok(ChangeTaskDone::Inspected { locations, held })
-        };
-        self.read_blocking(read).await
     }
 }
 
@@ -303,6 +255,9 @@ impl ChangeList {
             return Ok(checked.report);
         }
 
+        if checked.has_jump {
+            self.jumps = changes.preview_checked(&checked).await?.jumps;
+        }
         if let Some(keys) = checked.list.keys() {
             self.store_lines(&checked).await?;
             (self.keys, self.twins) = (Some(keys), checked.twins);

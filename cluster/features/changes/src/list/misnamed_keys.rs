@@ -25,7 +25,7 @@ impl Changes {
             let (twins, next) = self.tagged_twins(&all, cell, after).await?;
             let twins: Vec<TwinId> = twins.into_iter().map(|tagged| tagged.twin).collect();
             for part in twins.chunks(LIST_PART_TWINS) {
-                let outcomes_of = |(locations, of_part): (Vec<TwinLocation>, Vec<_>)| {
+                let outcomes_of = |(locations, of_part, _): (Vec<TwinLocation>, Vec<_>, _)| {
                     held.iter_mut().zip(of_part).for_each(|(all, part)| all.merge(part));
                     locations.into_iter().map(TwinLocation::outcome).collect()
                 };

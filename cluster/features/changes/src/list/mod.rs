@@ -5,12 +5,15 @@
 //! - `keys` selects twins by their tags, when the list is checked and again when the change starts.
 
 mod file;
+mod former_prices;
+mod inspection;
 mod keys;
 mod misnamed_keys;
 mod routing;
 mod upload;
 
 pub use file::ListReport;
+pub(crate) use former_prices::FoundPrices;
 pub(crate) use keys::TaggedTwin;
 pub(crate) use routing::TwinLocation;
 pub(crate) use upload::ListedTwinOutcome;

@@ -4,6 +4,7 @@
 //! the change.
 
 use std::collections::BTreeSet;
+use std::convert::identity;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,10 +25,11 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::TwinLocation;
-use crate::checks::{check_line, not_uploaded};
+use crate::checks::check_line;
 use crate::feature::Changes;
 use crate::limits::{CHANGE_TWINS_MAX, LIST_SWEEP_WAIT};
-use crate::model::{ChangeStage, ChangeTwinRow};
+use crate::model::{ChangeStage, ChangeTwinRow, PauseReason};
+use crate::prices::PriceJumps;
 use crate::stored::{commit_in_parts, next_number};
 use crate::tasks::change_task;
 use crate::view::{ChangeError, ChangeView};
@@ -41,6 +43,12 @@ pub struct ListedTwin {
     pub tags: Option<Value>,
     /// Merge patch of its `desired`.
     pub desired: Option<Value>,
+}
+
+impl ListedTwin {
+    pub(crate) fn work(self) -> (TwinId, FleetChangeAction) {
+        (self.twin, FleetChangeAction::Merge { tags: self.tags, desired: self.desired })
+    }
 }
 
 /// Why a twin of a list is not changed.
@@ -72,6 +80,7 @@ pub struct ChangeList {
     pub(super) twins: u64,
     /// The fields by which the list selects twins. Set once the list's lines are stored.
     pub(super) keys: Option<ListKeys>,
+    pub(super) jumps: PriceJumps,
 }
 
 impl Drop for ChangeList {
@@ -93,8 +102,15 @@ impl Changes {
             return Err(Refusal::Busy { what, retry_after_ms: 1000 }.into());
         }
 
-        let mut list =
-            ChangeList { changes: self.clone(), id: id.clone(), number: 0, lead: lead.clone(), twins: 0, keys: None };
+        let mut list = ChangeList {
+            changes: self.clone(),
+            id: id.clone(),
+            number: 0,
+            lead: lead.clone(),
+            twins: 0,
+            keys: None,
+            jumps: PriceJumps::default(),
+        };
         lead.confirmed().await?;
         self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
 
@@ -104,6 +120,8 @@ impl Changes {
                 Ok(rows) => (row.number, row.twins, row.list_keys) = (next_number(&rows), 0, None),
                 Err(refusal) => unread = Some(refusal),
             }
+            // The earlier list's prices no longer matter.
+            row.hold.take_if(|hold| matches!(hold, PauseReason::Rule(_)));
             row.stage == ChangeStage::Listing && unread.is_none()
         };
         let Some(row) = self.update_change(&lead, id, Vec::new(), renumbered).await? else {
@@ -124,23 +142,28 @@ impl ChangeList {
     /// [`Refusal::Unavailable`] if another node has become leader: the whole list must be uploaded again.
     pub async fn add(&mut self, mut part: Vec<ListedTwin>) -> Result<Vec<Result<(), ListFault>>, ChangeError> {
         check_twin_count(self.twins + part.len() as u64)?;
-        let missing = part.iter().map(|listed| self.changes.missing_content(listed.desired.as_ref()));
-        let missing = missing.collect::<Result<Vec<_>, _>>()?;
-        part =
-            part.into_iter().zip(&missing).filter(|(_, content)| content.is_none()).map(|(listed, _)| listed).collect();
+        let faults = part.iter().map(|listed| self.changes.content_fault(listed.desired.as_ref()));
+        let faults = faults.collect::<Result<Vec<_>, _>>()?;
+        part = part.into_iter().zip(&faults).filter(|(_, fault)| fault.is_none()).map(|(listed, _)| listed).collect();
+
         let number = self.number;
-        let outcomes = self.changes.ask_cells_of(
-            &part,
-            |listed| (&listed.twin, listed.tags.iter().chain(&listed.desired).map(compact_len).sum()),
-            |twins| change_task::List { number, twins },
-            std::convert::identity,
-        );
-        let mut answered = outcomes.await?.into_iter();
-        let outcome = |missing: Option<_>| match missing {
-            Some(content) => Some(Err(ListFault::Refused(not_uploaded(content)))),
-            None => answered.next(),
+        let twin_of: fn(&ListedTwin) -> (&TwinId, usize) =
+            |listed| (&listed.twin, listed.tags.iter().chain(&listed.desired).map(compact_len).sum());
+        let answered = if self.changes.cell.has_newest_version()? {
+            let outcomes_of = |(outcomes, jumps)| {
+                self.jumps.add(jumps);
+                outcomes
+            };
+            self.changes
+                .ask_cells_of(&part, twin_of, |twins| change_task::ListPrices { number, twins }, outcomes_of)
+                .await?
+        } else {
+            self.changes.ask_cells_of(&part, twin_of, |twins| change_task::List { number, twins }, identity).await?
         };
-        let outcomes: Vec<_> = missing.into_iter().filter_map(outcome).collect();
+
+        let mut answered = answered.into_iter();
+        let outcome = |fault: Option<_>| fault.map(ListFault::Refused).map(Err).or_else(|| answered.next());
+        let outcomes: Vec<_> = faults.into_iter().filter_map(outcome).collect();
         self.twins += outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64;
         Ok(outcomes)
     }
@@ -156,8 +179,9 @@ impl ChangeList {
         let ended = |row: &mut crate::model::ChangeRow| {
             let is_listing = row.stage == ChangeStage::Listing;
             (row.twins, row.list_keys) = (twins, self.keys.clone());
+            row.price_jumps = self.jumps.pause_reason();
             if begins && twins > 0 {
-                row.stage = ChangeStage::Gathering(None);
+                row.accept_list();
             }
             is_listing
         };
@@ -177,30 +201,30 @@ pub(super) fn check_twin_count(twins: u64) -> Result<(), Refusal> {
     Ok(())
 }
 
-type ValidatedTwinList = (Vec<RowChange>, Vec<ListedTwinOutcome>);
+type ValidatedTwinList = (Vec<RowChange>, Vec<ListedTwinOutcome>, PriceJumps);
 
 impl Changes {
     /// Adds twins of a list file to a change, each in its cell. Returns how many are new.
     pub(super) async fn enlist(&self, number: u64, twins: &[(TwinId, FleetChangeAction)]) -> Result<u64, Refusal> {
         let task = |twins| change_task::Enlist { number, twins };
-        let outcomes =
-            self.ask_cells_of(twins, |(twin, work)| (twin, work.size_bytes()), task, std::convert::identity).await?;
+        let outcomes = self.ask_cells_of(twins, |(twin, work)| (twin, work.size_bytes()), task, identity).await?;
         Ok(outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64)
     }
 
     /// Stores rows for the twins of a list that this cell can change. `is_unchecked` is set if the patches have not
-    /// been validated yet.
+    /// been validated yet; their prices are then counted too.
     pub(crate) async fn commit_listed(
         &self,
         lead: &LeaderHandle,
         number: u64,
         twins: Vec<(TwinId, FleetChangeAction)>,
         is_unchecked: bool,
-    ) -> Result<Vec<ListedTwinOutcome>, Refusal> {
+    ) -> Result<(Vec<ListedTwinOutcome>, PriceJumps), Refusal> {
         let _writing = self.write_twin_rows(lead).await?;
-        let (rows, outcomes) = self.read_blocking(move |this| this.validate_list(number, twins, is_unchecked)).await?;
+        let (rows, outcomes, jumps) =
+            self.read_blocking(move |this| this.validate_list(number, twins, is_unchecked)).await?;
         self.commit_patiently(lead, rows).await?;
-        Ok(outcomes)
+        Ok((outcomes, jumps))
     }
 
     /// Commits idempotent rows, and retries while the cell is busy.
@@ -229,6 +253,8 @@ impl Changes {
         let mut rows = Vec::new();
         let mut outcomes = Vec::with_capacity(part.len());
         let mut seen = BTreeSet::new();
+        let prices = self.prices()?;
+        let mut jumps = PriceJumps::default();
         for ((twin, work), stored) in part.into_iter().zip(&stored) {
             let site = match self.locate(&twin, stored.value(0))? {
                 TwinLocation::Site(site) => site,
@@ -245,7 +271,11 @@ impl Changes {
                 }
                 FleetChangeAction::Merge { tags, desired } if is_unchecked => {
                     let stored = StoredTwin { head: stored.value(0), hot: stored.value(1), desired: stored.value(2) };
-                    fault_of(&stored, tags.as_ref(), desired.as_ref()).unwrap_or(Some(ListFault::NoTwin))
+                    let fault = fault_of(&stored, tags.as_ref(), desired.as_ref()).unwrap_or(Some(ListFault::NoTwin));
+                    if let Some(prices) = prices.as_ref().filter(|_| fault.is_none()) {
+                        prices.count(&mut jumps, &twin, &stored, tags.as_ref(), desired.as_ref())?;
+                    }
+                    fault
                 }
                 _ => None,
             };
@@ -256,7 +286,7 @@ impl Changes {
             outcomes.push(Some(fault.map_or(Ok(()), Err)));
         }
 
-        Ok((rows, outcomes))
+        Ok((rows, outcomes, jumps))
     }
 }
 

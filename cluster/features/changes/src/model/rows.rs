@@ -9,8 +9,9 @@ use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
 use twin_price_list::ListKeys;
 
-use super::plan::ChangePlan;
+use super::plan::{ChangePlan, WaveAdvanceRule};
 use super::tally::ChangeTwinCounts;
+use crate::limits::NEXT_APPLIED_DEFAULT;
 
 record! {
     /// A change of many twins.
@@ -57,6 +58,8 @@ record! {
         pub(crate) list_keys: Option<ListKeys> = None,
         /// How long the current wave's gateways have been prefetching, in milliseconds.
         pub(crate) prefetched_ms: u64 = 0,
+        /// Why the uploaded list's prices will pause the change once the list is accepted.
+        pub(crate) price_jumps: Option<String> = None,
     }
 }
 
@@ -148,7 +151,7 @@ pub(crate) enum ChangeTwinRow {
 impl ChangeRow {
     #[cfg(test)]
     pub(crate) fn for_tests(stage: ChangeStage) -> Self {
-        let rule = super::WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
+        let rule = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
         let targets = super::ChangeTargets::Where("tags.a = 1".to_owned());
         let tags = None;
         let desired = None;
@@ -184,6 +187,7 @@ impl ChangeRow {
             order: None,
             list_keys: None,
             prefetched_ms: 0,
+            price_jumps: None,
         }
     }
 
@@ -198,6 +202,25 @@ impl ChangeRow {
             && self.plan.method.is_none()
             && self.hold.is_none()
             && self.stage == ChangeStage::Gathering(None)
+    }
+
+    /// Starts the change with its list, or pauses it because of the list's prices. So a `resume` that skips invalid
+    /// lines does not also accept those prices.
+    pub(crate) fn accept_list(&mut self) {
+        match self.price_jumps.take() {
+            Some(why) => self.hold = Some(PauseReason::Rule(why)),
+            None => self.stage = ChangeStage::Gathering(None),
+        }
+    }
+
+    /// The rule that judges the current wave. Without thresholds, a further wave requires that most devices have
+    /// applied the change, unless it writes only tags. A `next` of 0 requires nothing.
+    pub(crate) fn wave_rule(&self) -> WaveAdvanceRule {
+        let ChangePlan { rule, tags, desired, .. } = &self.plan;
+        let has_default =
+            rule.halt_rejected.is_none() && (tags.is_none() || desired.is_some()) && !self.is_at_last_wave();
+        let next_applied = rule.next_applied.or(has_default.then_some(NEXT_APPLIED_DEFAULT));
+        WaveAdvanceRule { next_applied: next_applied.filter(|share| *share > 0), ..rule.clone() }
     }
 
     /// Whether the current wave is the last.

@@ -243,7 +243,7 @@ async fn old_changes_are_archived_with_only_their_counts() {
         if number == 1 {
             clock.by_ms.store(8 * 24 * HOUR_MS, Ordering::Relaxed);
         }
-        let plan = plan("tags.kind = 'label'", &format!(r#"{{"price": {number}}}"#));
+        let plan = plan("tags.kind = 'label'", &format!(r#"{{"layout": {number}}}"#));
         world.cluster.feature::<Changes>().start(&name(number), plan, "t").await.unwrap();
         in_state(&world.cluster, &name(number), &[ChangeState::Completed]).await;
     }

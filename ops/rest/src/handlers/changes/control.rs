@@ -5,8 +5,10 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::changes as api;
 use twin_changes::{ChangeError, ChangeTargets, ChangeView};
+use twin_core::command::Precondition;
 use twin_core::ids::ChangeId;
 use twin_core::loss::LossKind;
+use twin_core::refusal::Refusal;
 
 use super::plan;
 use super::view::{brief_body, change_body, prefetch_body, with_counts};
@@ -14,6 +16,7 @@ use crate::RestState;
 use crate::declaration::routes;
 use crate::limits::CHANGE_WAVES_MAX;
 use crate::request::body::bodiless;
+use crate::request::conditional::{precondition, refuse_conditions};
 use crate::request::consent::consent;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
@@ -36,16 +39,18 @@ routes! {
     POST "/changes" => post {
         scope: Steer, cell: First, site_tokens: Refused,
         idempotency: Refused("starting a change (the change's id makes retries safe)"),
+        traits: [Conditional],
         loses: [Coverage],
         openapi(
             tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
-            description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
-                           once for each twin. Retrying the request changes nothing, and returns the current progress.",
+            description = "The change continues in the background, even across node failures, and takes effect once for each twin. A change \
+                           with implausible prices starts `paused`. Retrying the request changes nothing, and returns the current progress.",
             request_body(content = api::ChangeInput, content_type = "application/json"),
             responses(
                 (status = 200, description = "The change had already been started", body = api::Change),
                 (status = 201, description = "Started", body = api::Change),
-                (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
+                (status = 412, description = "With `If-None-Match: *`: a change with this id has started already"),
+                (status = 409, description = "A different or long ended change has this id, the limit of running changes is reached, or a node runs a release \
                     that does not support changes or one of their options"),
                 (status = 404, description = "A wave names a site that does not exist"),
             ),
@@ -84,7 +89,7 @@ routes! {
         openapi(
             tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
             description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started. \
-                           If the change waits for approval, this approves its next wave.",
+                           If the change waits for approval, this approves its next wave. If its prices paused it, this accepts them.",
             params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             responses(
                 (status = 200, description = "Resumed", body = api::Change), (status = 404, description = "Change not found"),
@@ -146,7 +151,7 @@ impl From<ChangeError> for HttpProblem {
         match &error {
             ChangeError::Refusal(refusal) => refusal.clone().into(),
             ChangeError::NotFound(_) => Self::new(StatusCode::NOT_FOUND, "change-not-found", error.to_string()),
-            ChangeError::Exists(_) => conflict("change-exists"),
+            ChangeError::Exists(_) | ChangeError::Reused(_) => conflict("change-exists"),
             ChangeError::Begun(_) => conflict("change-begun"),
             ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
             ChangeError::NoApprovalPending(_) => conflict("no-approval-pending"),
@@ -175,9 +180,18 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         return Err(HttpProblem::nodes_too_old("a change can accept a loss only once all nodes are upgraded"));
     }
 
+    let must_be_new = precondition(&request)? == Precondition::Absent;
+    if !must_be_new {
+        refuse_conditions(&request)?;
+    }
+
     audit_detail(&request, format!("change {id}"));
     let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
+    if must_be_new && !is_new && !change.takes_list {
+        let message = format!("change {id} already exists, so nothing was started: choose another id");
+        return Err(Refusal::PreconditionFailed { message }.into());
+    }
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &change_body(change))
 }
 

@@ -5,7 +5,7 @@ use twin_changes::limits::CHANGE_SETTLE_DEFAULT;
 use twin_changes::{ChangePlan, ChangeTargets, RolloutOptions, RolloutWave, WaveAdvanceRule};
 use twin_core::duration_text;
 use twin_core::ids::{ChangeId, SiteId};
-use twin_core::time_text::parse_time;
+use twin_core::time_text::{parse_time, parse_zoned_time};
 use twin_core::value::Value;
 use twin_query::ParsedQuery;
 
@@ -49,15 +49,21 @@ pub(super) fn read(given: api::ChangeInput<Value>) -> Result<(ChangeId, ChangePl
     }
 
     let parse_start = |at: String| {
-        let detail = format!("{at:?} is not an RFC 3339 timestamp such as \"2026-12-24T00:00:00+01:00\"");
-        parse_time(&at).ok_or_else(|| HttpProblem::rule("time", "/startAt", detail))
+        let example = "such as \"2026-12-24T00:00:00+01:00\"";
+        parse_zoned_time(&at).ok_or_else(|| match parse_time(&at) {
+            Some(_) => {
+                HttpProblem::bad_request("invalid", format!("the start time {at:?} needs a time and a zone, {example}"))
+                    .at("/startAt")
+            }
+            None => HttpProblem::rule("time", "/startAt", format!("{at:?} is not an RFC 3339 timestamp {example}")),
+        })
     };
     let start_at = given.start_at.map(parse_start).transpose()?;
 
     let waves = waves(given.waves)?;
     let settle_default_ms = if method.is_some() { 0 } else { CHANGE_SETTLE_DEFAULT.as_millis() as u64 };
     let rule = WaveAdvanceRule {
-        next_applied: given.next.map(|next| percent("/next/appliedPercent", next.applied_percent, 0.01)).transpose()?,
+        next_applied: given.next.map(|next| percent("/next/appliedPercent", next.applied_percent, 0.0)).transpose()?,
         halt_rejected: given
             .halt
             .map(|halt| percent("/halt/rejectedPercent", halt.rejected_percent, 0.0))

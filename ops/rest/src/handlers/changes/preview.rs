@@ -59,6 +59,9 @@ pub(crate) struct PreviewBody<'a> {
     /// values unquoted.
     #[schema(inline)]
     suggestion: Option<api::Suggestion>,
+    /// Why the change would pause before its first write: its prices move by implausible factors.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause: Option<String>,
     /// Likely mistakes in the conditions, such as versions that are compared as text.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -121,6 +124,7 @@ impl<'a> PreviewBody<'a> {
                 .suggestion
                 .as_ref()
                 .map(|(condition, twins)| api::Suggestion { r#where: condition.clone(), twins: *twins }),
+            pause: preview.jumps.pause_reason(),
             warnings: Vec::new(),
         }
     }

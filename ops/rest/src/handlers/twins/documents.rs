@@ -7,7 +7,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::MissingCell;
 use twin_cluster::TwinQuery;
-use twin_core::command::{CommandAnswer, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 
 use super::queries::{bad_query_problem, run_query, write_page};
 use super::steer::{WriteOptions, steer};
-use super::twin_formats::{TwinRequestBody, as_patch, normalize_twin, of_twin, tell_ignored};
+use super::twin_formats::{TwinRequestBody, as_patch, export_precondition, normalize_twin, of_twin, tell_ignored};
 use super::wait::describe_wait;
 use crate::RestState;
 use crate::all_cells::PARTIAL;
@@ -80,7 +80,7 @@ routes! {
         extend: describe_wait,
         openapi(
             tag = "twins", operation_id = "putTwin",
-            summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
+            summary = "Registers a twin, or replaces its tags, its desired properties or both; an omitted section stays as it is",
             request_body(content = ref("#/components/schemas/TwinPut"), content_type = "application/json"),
             responses(
                 (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
@@ -273,12 +273,7 @@ pub(crate) async fn put_with(
         Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
         Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site must be a string (a site id)")),
     };
-    let mut section = |name: &str| match given.remove(name) {
-        None | Some(Value::Null) => Value::empty_object(),
-        Some(value) => value,
-    };
-    let tags = section("tags");
-    let desired = section("desired");
+    let [tags, desired] = ["tags", "desired"].map(|name| given.remove(name).filter(|section| *section != Value::Null));
 
     let command = TwinCommand::Put { site: site_of_put(rest, &twin, site).await?, tags, desired, precondition };
     let answer = steer(rest, &twin, command, body.bytes, how).await;
@@ -299,7 +294,10 @@ pub(crate) async fn patch_with(
 ) -> Result<HttpResponse, HttpProblem> {
     let how = WriteOptions::read(&request)?;
     let twin = twin_id(&request)?;
-    let precondition = precondition(&request)?;
+    let precondition = match precondition(&request)? {
+        Precondition::None => export_precondition(&body.value),
+        asked => asked,
+    };
     let written = as_patch(without_reserved(body.value));
     let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
     let mut given = members(value, &["tags", "desired"], "a twin patch")?;

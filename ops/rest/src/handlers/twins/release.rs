@@ -17,7 +17,7 @@ routes! {
         idempotency: Refused("releasing a device (the request is safe to retry)"),
         openapi(
             tag = "twins", operation_id = "releaseDevice",
-            summary = "Ends the hold of `twind restore --hold`, so that the device gets all of the twin's desired properties",
+            summary = "Ends the hold after a restore or recovery, so that the device gets all of the twin's desired properties",
             responses((status = 204, description = "The device is not held"), (status = 404, description = "Twin not found")),
         )
     }

@@ -53,7 +53,7 @@ impl WriteOptions {
                     return Err(Refusal::OtherSite { site: document.site }.into());
                 }
                 let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
-                TwinCommand::Steer { tags: Some(whole(tags)), desired: Some(again(whole(desired))), precondition }
+                TwinCommand::Steer { tags: tags.map(whole), desired: desired.map(whole).map(again), precondition }
             }
             change => change,
         })

@@ -129,27 +129,38 @@ pub(crate) fn normalize_twin(value: Value) -> NormalizedTwin {
 }
 
 /// Converts a merge patch that may be a whole document in another format, or a line of this service's export. A patch
-/// cannot move a twin, so the `site` of such a document is ignored. The etag of an export line is not used as a
-/// precondition.
+/// cannot move a twin, so the `site` of such a document is ignored. See [`export_precondition`] for the etag of
+/// an export line.
 pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     let passed_over: &[&'static str] = match &value {
         Value::Object(members) if needs_conversion(members) => &["site"],
-        Value::Object(members) if EXPORT_MARKERS.iter().all(|name| members.contains_key(*name)) => &EXPORT_IGNORED,
+        Value::Object(members) if is_export_line(members) => &EXPORT_IGNORED,
         _ => &[],
     };
     let mut passed_over = passed_over.to_vec();
     if let Value::Object(members) = &mut value {
-        passed_over.retain(|name| members.remove(*name).is_some());
+        passed_over.retain(|name| members.remove(*name).is_some() && *name != "etag");
     }
     let mut written = normalize_twin(value);
     written.ignored.extend(passed_over);
     written
 }
 
-/// The members that identify a line of an export: every export line has all of them, whereas an ordinary patch has
-/// none.
-const EXPORT_MARKERS: [&str; 4] = ["etag", "reported", "site", "version"];
-/// The members that are ignored when a line of an export is used as a patch.
+/// The precondition of a patch that names none: a line of an export must not undo a later write.
+pub(crate) fn export_precondition(value: &Value) -> Precondition {
+    let etag = match value {
+        Value::Object(members) if is_export_line(members) => members.get("etag").and_then(Value::as_str),
+        _ => None,
+    };
+    etag.map_or(Precondition::None, |etag| Precondition::ExportedAt(etag.to_owned()))
+}
+
+/// Every line of an export has all of these members, whereas an ordinary patch has none.
+fn is_export_line(members: &Members) -> bool {
+    ["etag", "reported", "site", "version"].iter().all(|name| members.contains_key(*name))
+}
+
+/// The members that are not written when a line of an export is used as a patch.
 const EXPORT_IGNORED: [&str; 5] = ["etag", "history", "reported", "site", "version"];
 
 /// Members that identify a document from Azure IoT Hub. `properties` is not enough, because a bulk export omits it for
@@ -269,7 +280,7 @@ mod tests {
         let ours = r#"{"deviceId":"t","etag":"1-1-1","incarnation":1,"site":"s","properties":{"desired":{}}}"#;
         assert_eq!(ignored(ours), ["incarnation", "site"], "its etag is a condition");
         let exported = r#"{"id":"t","site":"s","version":3,"etag":"1-1-1","tags":{},"desired":{},"reported":{}}"#;
-        assert_eq!(ignored(exported), ["etag", "reported", "site", "version"]);
+        assert_eq!(ignored(exported), ["reported", "site", "version"]);
         assert_eq!(ignored(r#"{"desired":{}}"#), [""; 0]);
     }
 

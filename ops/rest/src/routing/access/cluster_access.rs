@@ -218,6 +218,13 @@ impl ClusterAccess {
         self.cell.feature::<Changes>().pending_for(&first, site, twin).await
     }
 
+    /// See [`Changes::hand_over`].
+    pub(crate) async fn hand_over_changes(&self, site: &SiteId, twins: [&TwinId; 2]) -> Result<(), Refusal> {
+        self.check(site)?;
+        let first: Changes = self.cell.node().first_cell().feature();
+        self.cell.feature::<Changes>().hand_over(&first, site, twins).await
+    }
+
     pub(crate) async fn export(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
         self.queries().export(ExportQuery { site: self.limit(query.site)?, ..query }).await
     }

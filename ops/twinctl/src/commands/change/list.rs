@@ -9,7 +9,7 @@ use twin_api::changes::{ChangeListFileOutcome, ListOption, ListProblem, ListRepo
 use twin_client::{ApiPath, Method, Request};
 
 use super::preview::{Preview, warn_of_empty_waves};
-use super::view::describe;
+use super::view::{check_started, describe};
 use super::{counted, path_of};
 use crate::cli::{ChangeStartArgs, DecimalMark};
 use crate::client::Client;
@@ -81,7 +81,7 @@ impl<'a> ListFile<'a> {
                     or_option(&report)
                 )
             }
-            0 => return Ok(()),
+            0 => return preview.check_prices(self.start),
             refused => format!(
                 "the change would not start: {} of the list cannot be applied to any twin",
                 counted(refused, "line")
@@ -113,6 +113,7 @@ impl<'a> ListFile<'a> {
             output::line(&answer.body)?;
         }
 
+        check_started(&change)?;
         let id = printable(&self.start.id);
         let held = match report.refused {
             _ if !report.problems.is_empty() => {
@@ -128,6 +129,10 @@ impl<'a> ListFile<'a> {
                     "{}; follow its progress with `twinctl change watch {id}`",
                     describe(&change)
                 ));
+            }
+            _ if change.twins == 0 && report.faults.iter().all(|fault| fault.code == "twin-not-found") => {
+                "no line of the list finds a twin. Check its ids or tags, such as their leading zeros, and start the change again"
+                    .to_owned()
             }
             refused if change.twins == 0 => {
                 format!(

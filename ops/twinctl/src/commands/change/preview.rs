@@ -27,6 +27,7 @@ pub(super) struct Preview {
     examples: Vec<Example>,
     largest: Vec<Example>,
     suggestion: Option<Suggestion>,
+    pause: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -99,6 +100,12 @@ impl Preview {
             )
         });
         (self.twins == 0).then(|| format!("--where matches no twin{}", hint.unwrap_or_default()))
+    }
+
+    /// Fails a dry run if the change's prices would pause it.
+    pub(super) fn check_prices(&self, start: &ChangeStartArgs) -> Result<(), CommandError> {
+        let Some(why) = self.pause.as_ref().filter(|_| start.dry_run) else { return Ok(()) };
+        Err(CommandError::ChangeStopped { change: format!("the change would pause: {}", printable(why)) })
     }
 
     pub(super) fn render(&self) -> String {

@@ -3,7 +3,7 @@
 use twin_api::changes::Change;
 use twin_client::{Method, Request};
 
-use super::view::describe;
+use super::view::{check_started, describe};
 use super::{counted, path_of};
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -68,6 +68,7 @@ pub(super) fn run(
     if output.json {
         output::line(&answer.body)?;
     }
+    check_started(&change)?;
     if change.state == "listing" {
         return Err(CommandError::ChangeStopped { change: describe(&change) });
     }

@@ -7,12 +7,13 @@ use twin_client::{ApiPath, Method, Request};
 
 use super::list::ListFile;
 use super::template::TemplateDifferences;
-use super::view::describe;
+use super::view::{check_started, describe, is_held};
 use super::{preview, soak};
 use crate::cli::ChangeStartArgs;
 use crate::client::{Client, SuccessResponse};
 use crate::commands::body;
 use crate::failure::CommandError;
+use crate::limits::QUERY_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
@@ -56,9 +57,6 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     let waves = request.waves.as_ref().map(|waves| json!(waves).to_string());
     let body = serde_json::to_string(&request).map_err(|error| CommandError::Usage(error.to_string()))?;
     let prices = start.from.as_deref().map(|file| ListFile::open(file, start)).transpose()?;
-    if start.at.as_deref().is_some_and(|at| !has_zone(at)) {
-        eprintln!("warning: --at has no time zone, so it is read as UTC; add an offset such as +01:00 for local time");
-    }
 
     let differences = start.template.as_deref().map(|name| TemplateDifferences::find(client, name)).transpose()?;
     if let Some(differences) = &differences {
@@ -86,10 +84,6 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         );
     }
 
-    if (default_soak_s.is_some() || request.soak.is_some()) && start.next.or(start.halt).is_none() && !start.approve {
-        eprintln!("warning: without --next or --halt, the next wave starts after the soak time even if devices fail");
-    }
-
     if start.dry_run {
         return Ok(());
     } else if start.confirm && !output.yes {
@@ -100,16 +94,12 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     let change: Change = answer.read()?;
     let id = printable(&change.id);
     let state = describe(&change);
-    // Both timestamps have the same format and zone, so they compare as strings.
-    if let Some(start_at) = change.start_at.as_ref().filter(|start_at| Some(*start_at) < change.made_at.as_ref()) {
-        eprintln!("warning: --at {} is in the past, so the change starts at once", printable(start_at));
-    }
 
     if let Some(differences) = differences {
         return differences.send(client, output, &change);
     }
     if let Some(prices) = prices {
-        if change.state == "listing" {
+        if change.state == "listing" || is_held(&change) {
             return prices.send(client, output);
         }
         if output.json {
@@ -119,15 +109,16 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         // different prices.
         let change = format!(
             "the list was not sent: the change already exists with {} twins and is not waiting for a list ({state}). If an earlier run \
-             sent the same list, follow it with `twinctl change watch {id}`; a different list needs a new id",
+             sent the same list, follow it with `twinctl change watch {id}`; for a different list, cancel the change and use a new id",
             change.twins
         );
         return Err(CommandError::ChangeStopped { change });
     }
 
     if output.json {
-        return output::line(&answer.body);
+        return output::line(&answer.body).and_then(|()| check_started(&change));
     }
+    check_started(&change)?;
     if answer.status == 200 && matches!(change.state.as_str(), "completed" | "cancelled") {
         return output::line(&format!("{state} already, so nothing was started; use a new id for a new change"));
     }
@@ -141,7 +132,9 @@ fn send(
     mut request: StartChangeRequest,
     default_soak_s: Option<u64>,
 ) -> Result<SuccessResponse, CommandError> {
-    let post = |body: &StartChangeRequest| Request::new(Method::POST, ApiPath::new("changes")).json_of(body);
+    let post = |body: &StartChangeRequest| {
+        Request::new(Method::POST, ApiPath::new("changes")).json_of(body).wait_longer(QUERY_TIMEOUT)
+    };
     let as_typed = post(&request);
     let Some(seconds) = default_soak_s else { return client.ask(as_typed) };
     request.soak = Some(format!("PT{seconds}S"));
@@ -169,6 +162,7 @@ fn check_condition(
         let Ok(preview) = preview::count(client, body) else { return Ok(()) };
         preview
     };
+    preview.check_prices(start)?;
     match preview.check() {
         Some(message) if start.at.is_some() => eprintln!("warning: at present, {message}"),
         // If the change already exists, it may have modified the values that its condition tests. An empty selection is
@@ -179,13 +173,6 @@ fn check_condition(
         _ => {}
     }
     Ok(())
-}
-
-/// Returns true if `time` ends in `Z`, `UTC` or an offset.
-fn has_zone(time: &str) -> bool {
-    time.trim()
-        .get("2026-12-24T".len()..)
-        .is_some_and(|clock| clock.contains(['+', '-']) || clock.ends_with(|last: char| last.is_ascii_alphabetic()))
 }
 
 /// Parses a `--wave` value: a list of sites such as `store-1,store-2`, or a percentage such as `10%`.

@@ -10,7 +10,7 @@ use twin_client::{Definition, DefinitionKind, Method, Request};
 use twin_core::id_pattern::{IdPattern, selects};
 use twin_core::ids::{SiteId, TwinId};
 
-use super::view::describe;
+use super::view::{check_started, describe};
 use super::{counted, path_of, preview};
 use crate::cli::ChangeStartArgs;
 use crate::client::Client;
@@ -205,5 +205,6 @@ pub(in crate::commands) fn send_list(
         );
         return Err(CommandError::ChangeStopped { change });
     }
+    check_started(&change)?;
     Ok((change, response.body))
 }

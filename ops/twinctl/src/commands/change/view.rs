@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use twin_api::changes::{Change, ChangeCounts};
 
+use crate::failure::CommandError;
 use crate::table::printable;
 
 /// Returns the heading and the count of each table column.
@@ -61,6 +62,20 @@ pub(super) fn prefetched_in(change: &Change, site: Option<&str>) -> String {
 /// Formats the current wave and the number of waves, such as `2/3`, or `-` if there are no waves.
 pub(super) fn progress_of_waves(change: &Change) -> String {
     if change.waves.is_empty() { "-".to_owned() } else { format!("{}/{}", change.wave, change.waves.len()) }
+}
+
+/// Whether the change is paused before its first write.
+pub(super) fn is_held(change: &Change) -> bool {
+    change.state == "paused" && change.begun_at.is_none()
+}
+
+/// Fails if the change is paused before its first write.
+pub(super) fn check_started(change: &Change) -> Result<(), CommandError> {
+    if !is_held(change) {
+        return Ok(());
+    }
+    let id = printable(&change.id);
+    Err(CommandError::ChangeStopped { change: format!("{} (`twinctl change resume {id}`)", describe(change)) })
 }
 
 /// Describes the change's state in one line, including the operator's possible next actions.

@@ -76,10 +76,12 @@ fn a_price_jump_is_confirmed_a_lists_columns_are_remembered_and_a_firmware_is_ro
     };
     preview("first", "1,29");
     browser.write("list-options", "column Label=id");
-    browser.press_until("Preview list", "from 129 to 1.29. That is intended");
-    assert_eq!(browser.run("return document.getElementById('list').form.checkValidity()"), false);
-    browser.keys(("css selector", ".jump"), " ");
+    browser.press_until("Preview list", "It will pause before its first write");
     browser.press("Start rollout");
+    browser.shows("from 129 to 1.29");
+    assert_eq!(desired("price"), 129);
+    browser.press("Resume");
+    browser.press("Resume change");
     wait_for("the list's price", || desired("price"), |price| *price == 1.29);
     browser.shows("first by admin");
 

@@ -160,6 +160,15 @@ pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
 }
 
 impl Definitions {
+    /// The unit of each property that a template gives one.
+    pub fn units(&self) -> Vec<(Path, String)> {
+        let described = self.templates.iter().flat_map(|template| &template.properties);
+        let with_unit = described.filter_map(|(name, description)| {
+            Some((Path::from_keys(name.split('.')), description.as_object()?.get("unit")?.as_str()?.to_owned()))
+        });
+        with_unit.collect()
+    }
+
     /// Returns the texts, in `language`, of the templates that describe properties and may select twins of these sites.
     /// The description of each property with a binding limit gets the member `binding`.
     pub fn template_words<'a>(&'a self, language: &str, sites: &[&SiteId]) -> Vec<TemplateWords<'a>> {

@@ -5,6 +5,7 @@ mod availability;
 mod aws;
 mod both;
 mod gateways;
+mod held;
 mod lives;
 mod recovered;
 mod reporting;

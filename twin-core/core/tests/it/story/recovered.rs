@@ -96,6 +96,7 @@ fn a_restore_resets_acknowledgements_until_the_device_acknowledges_again() {
     assert_eq!(now.convergence("/price"), "pending");
     // An acknowledgement that was queued in the gateway's outbox refers to a version of the older lineage.
     now.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(7))).answer.unwrap();
+    now.step(TwinCommand::Release).answer.unwrap();
     assert_eq!(now.convergence("/price"), "pending");
     let version = now.document().desired_version;
     now.state(&bs1, 3, 3, StateBody::DesiredApplied(version)).answer.unwrap();

@@ -116,7 +116,8 @@ fn preconditions_compare_the_steering_etag() {
     let delete = |precondition| TwinCommand::Delete { precondition };
     assert_matches!(twin.step(delete(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. }));
     assert_matches!(twin.step(delete(Precondition::None)).answer, Err(Refusal::NotFound { .. }));
-    let put = |precondition| TwinCommand::Put { site: None, tags: json("{}"), desired: json("{}"), precondition };
+    let put =
+        |precondition| TwinCommand::Put { site: None, tags: Some(json("{}")), desired: Some(json("{}")), precondition };
     assert_matches!(twin.step(put(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. }));
     assert!(twin.step(put(Precondition::Absent)).answer.is_ok());
     assert_matches!(twin.step(put(Precondition::Absent)).answer, Err(Refusal::PreconditionFailed { .. }));
@@ -201,7 +202,7 @@ fn put_briefly_has_the_same_effect_as_put() {
             credentials: None,
         });
         let (site, tags, desired) = (site_again, tags_again, desired_again);
-        let whole = long.step(TwinCommand::Put { site, tags, desired, precondition: no_condition() });
+        let whole = long.step(TwinCommand::put(site, tags, desired));
         assert_eq!((told.changed, &told.events), (whole.changed, &whole.events));
         assert_eq!(brief.twin, long.twin);
         let whole = whole.answer.map(|answer| match answer {

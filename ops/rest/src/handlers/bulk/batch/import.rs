@@ -214,12 +214,12 @@ fn read(
     if let Some(end) = value.as_object().and_then(|members| members.get("end")) {
         return end_mark(end);
     }
-    let NormalizedTwin { value, identity, mut ignored, .. } = normalize_twin(value);
+    let NormalizedTwin { value, etag, identity, mut ignored } = normalize_twin(value);
     let (twin, mut given) = of_twin(value, &MEMBERS, "an item")?;
     ignored.extend(given.remove("history").map(|_| "history"));
     let key = key_of(&twin, &mut given)?;
     let site = site(&mut given).map_err(|problem| bad(&twin, problem))?;
-    let precondition = precondition(&mut given).map_err(|problem| bad(&twin, problem))?;
+    let precondition = precondition(&mut given, etag).map_err(|problem| bad(&twin, problem))?;
     let ImportedCredentials { credentials, locked_out, in_group } = match &identity {
         Some(identity) => credentials(&twin, site.as_ref(), identity).map_err(|problem| bad(&twin, problem))?,
         None => ImportedCredentials::default(),
@@ -238,9 +238,11 @@ fn site(given: &mut Members) -> Result<Option<SiteId>, HttpProblem> {
     }
 }
 
-fn precondition(given: &mut Members) -> Result<Precondition, HttpProblem> {
+/// `etag` is that of a line that is a whole twin document. An export's line has the etag among its members.
+fn precondition(given: &mut Members, etag: Option<String>) -> Result<Precondition, HttpProblem> {
+    let etag = etag.or_else(|| given.get("etag")?.as_str().map(str::to_owned));
     match given.remove("ifNoneMatch") {
-        None | Some(Value::Null) => Ok(Precondition::None),
+        None | Some(Value::Null) => Ok(etag.map_or(Precondition::None, Precondition::ExportedAt)),
         Some(value) if value.as_str() == Some("*") => Ok(Precondition::Absent),
         Some(_) => Err(HttpProblem::rule("not-a-string", "/ifNoneMatch", "ifNoneMatch must be the string \"*\"")),
     }
@@ -300,7 +302,11 @@ mod tests {
         };
         let exported =
             r#"{"id":"t","site":"s","version":3,"etag":"1-1-1","tags":{"a":1},"desired":{"p":2},"reported":{"p":1}}"#;
-        assert_eq!(read(exported), Ok(Some(put(Some("s"), Some(r#"{"a":1}"#), Some(r#"{"p":2}"#)))));
+        let mut expected = put(Some("s"), Some(r#"{"a":1}"#), Some(r#"{"p":2}"#));
+        if let TwinCommand::PutBriefly { precondition, .. } = &mut expected {
+            *precondition = Precondition::ExportedAt("1-1-1".to_owned());
+        }
+        assert_eq!(read(exported), Ok(Some(expected)));
         assert_eq!(read(r#"{"id":"t"}"#), Ok(Some(put(None, None, None))));
         assert_eq!(read(r#"{"id":"t","tags":null,"desired":{"$version":3}}"#), Ok(Some(put(None, None, Some("{}")))));
         // Azure IoT Hub's bulk export omits `properties` for an empty twin.

@@ -2,7 +2,7 @@
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_core::command::{CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::command::{CommandAnswer, SectionChange, TwinCommand};
 use twin_core::history::Writer;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
@@ -14,7 +14,7 @@ use super::result::ChangedVersions;
 use crate::RestState;
 use crate::declaration::routes;
 use crate::handlers::twins::history::writer;
-use crate::handlers::twins::twin_formats::{IdentityMembers, NormalizedTwin, as_patch};
+use crate::handlers::twins::twin_formats::{IdentityMembers, NormalizedTwin, as_patch, export_precondition};
 use crate::limits::BATCH_LINE_BYTES_MAX;
 use crate::request::body::without_reserved;
 use crate::request::conditional::precondition_of_text;
@@ -74,11 +74,13 @@ impl BatchOperation for BatchUpdate {
 }
 
 fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
-    let NormalizedTwin { value, etag, identity, mut ignored } = as_patch(parse(line)?);
+    let line = parse(line)?;
+    let exported = export_precondition(&line);
+    let NormalizedTwin { value, etag, identity, mut ignored } = as_patch(line);
     ignored.extend(identity.iter().flat_map(IdentityMembers::names));
     let (twin, mut given) = of_twin(value, &["id", "desired", "tags", "ifMatch", "idempotencyKey"], "an item")?;
     let precondition = match given.remove("ifMatch") {
-        None | Some(Value::Null) => etag.map_or(Ok(Precondition::None), |etag| precondition_of_text(&etag)),
+        None | Some(Value::Null) => etag.map_or(Ok(exported), |etag| precondition_of_text(&etag)),
         Some(Value::String(text)) => precondition_of_text(&text),
         Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch must be a string (an etag)")),
     };
@@ -93,7 +95,7 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use twin_core::command::ChangeKind;
+    use twin_core::command::{ChangeKind, Precondition};
     use twin_core::json;
     use twin_core::path::Path;
 

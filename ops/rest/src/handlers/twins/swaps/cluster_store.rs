@@ -14,7 +14,7 @@ use twin_cluster::feature::DryRun;
 use twin_cluster::rows::{decode, encode};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
-use twin_core::history::{Author, FormerTwin, MarkedLimit, Writer};
+use twin_core::history::{Author, FormerTwin, HistoryEntry, MarkedLimit, Writer};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::loss::LossKind;
 use twin_core::numbers::CellId;
@@ -47,6 +47,7 @@ record! {
         has_credentials: bool,
         held: Vec<HeldValue> = Vec::new(),
         marked: Vec<MarkedLimit> = Vec::new(),
+        history: Vec<HistoryEntry> = Vec::new(),
     }
 }
 
@@ -68,8 +69,9 @@ impl<'a> ClusterStore<'a> {
         let body = match (part, precondition(self.request)?) {
             (READ_PART, _) => {
                 let (twin, has_credentials) = self.read_with_credentials(twin).await?;
-                let (held, marked) = twin.as_ref().map_or_default(|twin| (twin.held.clone(), twin.marked.clone()));
-                encode(&MovableTwin { twin, has_credentials, held, marked })
+                let (held, marked, history) =
+                    twin.clone().map_or_default(|twin| (twin.held, twin.marked, twin.history));
+                encode(&MovableTwin { twin, has_credentials, held, marked, history })
             }
             (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
                 encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)
@@ -94,8 +96,8 @@ impl<'a> ClusterStore<'a> {
     /// Like [`Self::read_with_credentials`], for a twin of another cell.
     async fn read_in(&self, cell: CellId, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
         let headers = vec![(PART_HEADER, READ_PART.to_owned()), (HELD_HEADER, "true".to_owned())];
-        let MovableTwin { twin, has_credentials, held, marked } = self.ask(cell, twin, headers).await?;
-        Ok((twin.map(|twin| self.completed(Snapshot { held, marked, ..twin })).transpose()?, has_credentials))
+        let MovableTwin { twin, has_credentials, held, marked, history } = self.ask(cell, twin, headers).await?;
+        Ok((twin.map(|twin| self.completed(Snapshot { held, marked, history, ..twin })).transpose()?, has_credentials))
     }
 
     /// Completes a snapshot with the templates' initial values.
@@ -162,11 +164,12 @@ impl TwinStore for ClusterStore<'_> {
             // If a rule acts between the two reads, it changes the etag, so the swap's conditional write fails and the
             // swap reads again.
             let automation = self.rest.cluster.automation();
-            Ok((answer, automation.held_values(twin).await?, automation.marked_limits(twin).await?))
+            let history = self.rest.cluster.history(twin).await?;
+            Ok((answer, automation.held_values(twin).await?, automation.marked_limits(twin).await?, history))
         };
         match Box::pin(read).await {
-            Ok((CommandAnswer::Document { document, .. }, held, marked)) => {
-                self.completed(Snapshot { held, marked, ..(*document).into() }).map(Some)
+            Ok((CommandAnswer::Document { document, .. }, held, marked, history)) => {
+                self.completed(Snapshot { held, marked, history, ..(*document).into() }).map(Some)
             }
             Ok((other, ..)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
             Err(Refusal::NotFound { .. }) => Ok(None),
@@ -203,6 +206,10 @@ impl TwinStore for ClusterStore<'_> {
 
     async fn pending_change(&self, twin: &Snapshot) -> Result<Option<ChangeId>, HttpProblem> {
         Ok(Box::pin(self.rest.cluster.pending_change(&twin.site, &twin.id)).await?)
+    }
+
+    async fn hand_over_changes(&self, old: &Snapshot, new: &TwinId) -> Result<(), HttpProblem> {
+        Ok(Box::pin(self.rest.cluster.hand_over_changes(&old.site, [&old.id, new])).await?)
     }
 
     fn check_successor(&self, old: &Snapshot, new: SwappedTwin<'_>) -> Result<(), HttpProblem> {

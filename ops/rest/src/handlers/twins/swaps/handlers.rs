@@ -50,8 +50,8 @@ routes! {
         loses: [Coverage],
         openapi(
             tag = "twins", operation_id = "moveDevice",
-            summary = "Moves a device to another site, with its tags",
-            description = "The twin is deleted and created again, so its history, reported properties, alarms and reminders are lost. Safe to \
+            summary = "Moves a device to another site, with its tags and history",
+            description = "The twin is deleted and created again, so its reported properties, alarms and reminders are lost. Safe to \
                            retry. After a 429, 503 or 504, repeat the request to finish the move.",
             request_body(content = api::DeviceMove, content_type = "application/json"),
             responses(

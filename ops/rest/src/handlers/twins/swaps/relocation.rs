@@ -1,7 +1,7 @@
 //! Moves a device to another site: deletes its twin, and creates it again in the new site.
 //!
-//! An id has only one twin at a time, so a placeholder twin in the new site holds the tags and desired properties
-//! between the deletion and the creation. The steps are:
+//! An id has only one twin at a time, so a placeholder twin in the new site holds the tags, desired properties and
+//! history between the deletion and the creation. The steps are:
 //!
 //! 1. write the placeholder, which also validates the site and the filters;
 //! 2. record in the placeholder which incarnation of the twin it was copied from;
@@ -38,8 +38,6 @@ impl Relocation {
     /// already in the site.
     pub(super) async fn run(&self, store: &impl TwinStore) -> Result<bool, HttpProblem> {
         let id = self.placeholder_id()?;
-        // If the move is resumed after the deletion, the old site is unknown.
-        store.succeed(FormerTwin { id: self.twin.clone(), site: self.site.clone(), marked: Vec::new() });
         for _ in 0..SWAP_ATTEMPTS_MAX {
             // Read the placeholder before the twin, so that the placeholder is never overwritten with an older state of
             // the twin.
@@ -56,6 +54,11 @@ impl Relocation {
 
             let noted =
                 placeholder.as_ref().filter(|placeholder| placeholder.status_reason.starts_with(&self.note("")));
+            // If the move is resumed after the deletion, the old site is unknown. The placeholder has the history, and
+            // then an entry for its own creation.
+            let history = noted.and_then(|noted| noted.history.split_last()).map_or_default(|(_, own)| own.to_vec());
+            store.succeed(FormerTwin { id: self.twin.clone(), site: self.site.clone(), marked: Vec::new(), history });
+
             let is_done = match (store.read_movable(&self.twin, &self.site).await?, noted) {
                 (None, None) => return Err(Refusal::NotFound { twin: self.twin.to_string() }.into()),
                 (None, Some(noted)) => self.create(store, noted).await?,

@@ -6,6 +6,7 @@
 
 use twin_automation::{APPLIED_TAG, HeldValue, InitialValues};
 use twin_core::command::TwinCommand;
+use twin_core::history::FormerTwin;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -58,7 +59,9 @@ impl Replacement {
 
             let (tags, desired, omitted) = self.copy_of(&old, new.as_ref())?;
             store.check_successor(&old, (&self.new, self.final_site.as_ref().unwrap_or(&old.site), &tags))?;
-            store.succeed(old.former());
+            // The history belongs to the device, and goes along only if this is a move under a new id.
+            let history = if self.final_site.is_some() { old.history.clone() } else { Vec::new() };
+            store.succeed(FormerTwin { history, ..old.former() });
             self.check_changes(store, &old).await?;
 
             let copy = put(&old.site, tags, desired, new.as_ref());
@@ -75,11 +78,14 @@ impl Replacement {
                 continue;
             }
 
+            store.hand_over_changes(&old, &self.new).await?;
+
             // Check again for bulk changes. A change that has started since the first check would treat the copy as a
             // later write, and would skip the new twin.
             self.check_changes(store, &old).await?;
             let delete = TwinCommand::Delete { precondition: old.unchanged() };
             if store.write(&self.old, delete).await? {
+                store.hand_over_changes(&old, &self.new).await?;
                 return Ok(omitted);
             }
         }

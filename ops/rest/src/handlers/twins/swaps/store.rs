@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use twin_automation::{HeldValue, InitialValues, SwappedTwin};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
-use twin_core::history::{FormerTwin, MarkedLimit};
+use twin_core::history::{FormerTwin, HistoryEntry, MarkedLimit};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::merge::{ops_of_patch, strip_reserved};
 use twin_core::op::Op;
@@ -31,6 +31,9 @@ pub(super) struct Snapshot {
     /// The binding limits that the twin remembers. Also sent separately.
     #[serde(skip)]
     pub(super) marked: Vec<MarkedLimit>,
+    /// The twin's history. Also sent separately.
+    #[serde(skip)]
+    pub(super) history: Vec<HistoryEntry>,
     /// The values that templates would give the twin if its device created it now.
     #[serde(skip)]
     pub(super) initial: InitialValues,
@@ -53,6 +56,7 @@ impl From<TwinDocument> for Snapshot {
             status_reason: document.status_reason,
             held: Vec::new(),
             marked: Vec::new(),
+            history: Vec::new(),
             initial: InitialValues::default(),
         }
     }
@@ -60,7 +64,8 @@ impl From<TwinDocument> for Snapshot {
 
 impl Snapshot {
     pub(super) fn former(&self) -> FormerTwin {
-        FormerTwin { id: self.id.clone(), site: self.site.clone(), marked: self.marked.clone() }
+        let history = self.history.clone();
+        FormerTwin { id: self.id.clone(), site: self.site.clone(), marked: self.marked.clone(), history }
     }
 
     pub(super) const fn swapped(&self) -> SwappedTwin<'_> {
@@ -135,6 +140,9 @@ pub(super) trait TwinStore {
 
     /// Returns an unfinished bulk change that may still write to `twin`, which must be in this cell.
     async fn pending_change(&self, twin: &Snapshot) -> Result<Option<ChangeId>, HttpProblem>;
+
+    /// Passes `old`'s part in revertible bulk changes to its copy `new`. Call it before and after deleting `old`.
+    async fn hand_over_changes(&self, old: &Snapshot, new: &TwinId) -> Result<(), HttpProblem>;
 
     /// Fails if the filters or the document rules would refuse `command`, which creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;

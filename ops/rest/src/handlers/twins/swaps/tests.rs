@@ -123,6 +123,10 @@ impl TwinStore for Memory {
         self.step(|| Ok(None)).await
     }
 
+    async fn hand_over_changes(&self, _: &Snapshot, _: &TwinId) -> Result<(), HttpProblem> {
+        self.step(|| Ok(())).await
+    }
+
     fn check_successor(&self, _: &Snapshot, _: twin_automation::SwappedTwin<'_>) -> Result<(), HttpProblem> {
         Ok(())
     }

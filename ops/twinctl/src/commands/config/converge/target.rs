@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use twin_automation::{Definitions, InitialValues};
 use twin_core::content::names_in_value;
+use twin_core::price::{is_price_name, names_price};
 use twin_core::value::{Members, Value};
-use twin_price_list::is_currency;
+use twin_price_list::is_money_unit;
 
 use super::settings::Settings;
 use super::twin::Twin;
@@ -75,7 +76,7 @@ impl Target<'_> {
             let mut descriptions = future.values().filter_map(|body| body["properties"].as_object()).flatten();
             let is_money = descriptions.any(|(path, description)| {
                 let unit = description["unit"].as_str().unwrap_or_default();
-                path.split('.').next() == Some(name) && unit.split(['/', ' ']).any(is_currency)
+                path.split('.').next() == Some(name) && is_money_unit(unit)
             });
             let is_written = self
                 .definitions
@@ -115,15 +116,7 @@ pub(super) fn override_with(values: &mut Members, own: &Members) {
 
 /// Returns the reason why a desired property must not converge, or `None` if it may.
 pub(super) fn why_excluded(name: &str, value: &Value) -> Option<&'static str> {
-    fn has_price(name: &str, value: &Value) -> bool {
-        name.to_lowercase().contains("price")
-            || match value {
-                Value::Object(members) => members.iter().any(|(name, member)| has_price(name, member)),
-                Value::Array(items) => items.iter().any(|item| has_price("", item)),
-                _ => false,
-            }
-    }
-    if has_price(name, value) {
+    if is_price_name(name) || names_price(value) {
         Some("it holds a price")
     } else {
         (!names_in_value(value).is_empty()).then_some("it names content")

@@ -68,13 +68,7 @@ impl Site {
         let core = &self.gateways[gateway].core;
         let is_new = item.stay.boot == core.boot;
         let sender = MessageSender { gateway: id(gateway), outbox: core.outbox, stay: item.stay };
-        match self.step(TwinCommand::Attach {
-            sender,
-            saw: item.saw,
-            may_create: true,
-            is_new,
-            knows: item.knows.into(),
-        })? {
+        match self.step(TwinCommand::Attach { sender, saw: item.saw, may_create: true, is_new, knows: item.knows })? {
             CommandAnswer::Attached { attachment, reading_age_ms, .. } => Ok((attachment, reading_age_ms)),
             CommandAnswer::Held(held) => Err(Refusal::Conflict { last: held.last }),
             other => panic!("{other:?}"),
