@@ -23,5 +23,5 @@ pub use faults::{Fault, Sickness};
 pub use knobs::Knobs;
 pub use plan::{Bug, Plan};
 pub use run::{run, scenario};
-pub use workloads::{Workload, back_up, start_agent, start_chillers, start_gateway};
+pub use workloads::{Workload, back_up, start_agent, start_chillers, start_gateway, start_shelf};
 pub use world::{Machine, World, doctor};

@@ -64,6 +64,7 @@ pub fn scenario(plan: Plan, script: impl FnOnce(&'static World) + Send + 'static
         script(world);
         note("faults ended");
         world.finish();
+        workloads::set_back(world);
         workloads::restore_in_place(world);
         finish.send(())
     });

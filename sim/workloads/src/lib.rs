@@ -28,6 +28,7 @@ pub mod messages;
 pub mod mqtt;
 mod observer;
 mod office;
+pub mod prices;
 pub mod register;
 pub mod reporter;
 pub mod sensor;

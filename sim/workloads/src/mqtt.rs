@@ -45,7 +45,7 @@ impl Brokers {
         }
     }
 
-    async fn connect(&self, id: &str, key: &str) -> anyhow::Result<Client> {
+    pub(crate) async fn connect(&self, id: &str, key: &str) -> anyhow::Result<Client> {
         let connect = async {
             let address = self.addresses[self.attempts.fetch_add(1, Relaxed) % self.addresses.len()];
             let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;

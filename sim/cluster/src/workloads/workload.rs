@@ -13,7 +13,7 @@ use twin_workloads::{
     Device, changes, counters, coverage, escalations, messages, pick, reporter, sensor, swaps, transfers, turns,
 };
 
-use super::{backups, boxes, contents};
+use super::{backups, boxes, contents, setbacks};
 use crate::faults::Fault;
 use crate::world::{Machine, Node, World};
 
@@ -47,6 +47,8 @@ pub enum Workload {
     Coverage,
     /// Backups are taken under load, restored, and checked by the other workloads.
     Backups,
+    /// Labels show rising prices. At the end, a restore, a recovery or a rolled-back disk loses the latest prices.
+    Prices,
 }
 
 impl Workload {
@@ -79,6 +81,7 @@ impl Workload {
             Self::Contents => contents::start(world),
             Self::Coverage => coverage::start(testbed, coverage_options(world)),
             Self::Backups => backups::start(world),
+            Self::Prices => setbacks::start(world),
         }
     }
 }
@@ -102,7 +105,7 @@ fn coverage_options(world: &'static World) -> coverage::Options {
     }
 }
 
-fn brokers(world: &World) -> mqtt::Brokers {
+pub(super) fn brokers(world: &World) -> mqtt::Brokers {
     let ca = std::fs::read_to_string(world.node(0).folder().join("ca.pem")).expect("a node has its CA");
     mqtt::Brokers::new(world.nodes.iter().map(Node::mqtt_address).collect(), &ca)
 }

@@ -4,7 +4,7 @@ use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_sim_cluster::{Fault, Plan, World, doctor, run, scenario};
+use twin_sim_cluster::{Fault, Plan, World, doctor, run, scenario, start_shelf};
 use twin_workloads::json::{items, text};
 use twin_workloads::ledger::retry;
 
@@ -185,6 +185,25 @@ fn a_cell_that_has_lost_two_nodes_is_recovered_before_they_are_replaced() {
         assert!(world.twinctl(&["cell", "recover", "high", "--from", "n4"]));
         assert_eq!(world.office.get("twins/label/desired/price"), 1);
         invite().unwrap();
+        added.iter().rev().for_each(|node| world.remove_node(node));
+    });
+}
+
+#[twin_sim_kernel::test]
+fn labels_keep_the_prices_that_the_survivor_of_their_cell_lacks() {
+    scenario(Plan::default(), |world| {
+        add_three_nodes_and_their_cell(world);
+        let added = world.machines()[3..6].to_vec();
+        let shelf = start_shelf(world, "shop");
+        shelf.raise_prices();
+
+        added[0].cut_power();
+        shelf.raise_prices();
+        added[1..].iter().for_each(|node| node.cut_power());
+        added[0].restart();
+
+        within(world, 60, "the cell is recovered", || world.twinctl(&["cell", "recover", "high", "--from", "n4"]));
+        shelf.check_holds(&world.office);
         added.iter().rev().for_each(|node| world.remove_node(node));
     });
 }
