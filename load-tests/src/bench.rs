@@ -32,7 +32,7 @@ pub(crate) struct BenchmarkContext {
     /// The write rate that scenario W1 measured in this run, or that the user supplied instead. Some scenarios run at
     /// half this rate.
     pub(crate) writes_per_s: Option<f64>,
-    /// The two `twind` builds that scenarios V1, S2 and U4 compare. Other scenarios run the second build.
+    /// The two `twind` builds that scenarios V1, V2, S2 and U4 compare. Other scenarios run the second build.
     pub(crate) twinds: Vec<PathBuf>,
     pub(crate) figures: Vec<MeasuredFigure>,
     pub(crate) notes: Vec<String>,

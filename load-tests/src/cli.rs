@@ -231,7 +231,7 @@ pub(crate) struct AllArgs {
     /// builds can be compared under the same load
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) w1_per_s: Option<u32>,
-    /// The two builds of twind that scenarios V1, S2 and U4 compare. Other scenarios run the second build
+    /// The two builds of twind that scenarios V1, V2, S2 and U4 compare. Other scenarios run the second build
     #[arg(long, value_names = ["BEFORE", "AFTER"], num_args = 2)]
     pub(crate) twinds: Vec<PathBuf>,
     /// Also write the results to this file, as JSON

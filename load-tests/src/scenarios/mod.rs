@@ -9,6 +9,7 @@ mod cold_fleet;
 mod connections;
 mod coverage;
 mod memory;
+mod price_lists;
 mod read_rate;
 mod replicated_writes;
 mod rules;
@@ -29,7 +30,7 @@ pub(crate) struct Scenario {
 }
 
 /// Scenarios that run only when named or with `--full`, since a quick run already takes five minutes.
-const FULL_ONLY: [&str; 12] = ["P2", "W3", "G1", "Q2", "S2", "S3", "U1", "U3", "U4", "U5", "V1", "X1"];
+const FULL_ONLY: [&str; 13] = ["P2", "W3", "G1", "Q2", "S2", "S3", "U1", "U3", "U4", "U5", "V1", "V2", "X1"];
 
 impl Scenario {
     /// Returns whether the scenario is part of a quick run.
@@ -119,4 +120,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         run: chain_folder::run,
     },
     Scenario { name: "V1", about: "W1 and U1 of the two builds given with --twinds", run: two_builds::run },
+    Scenario {
+        name: "V2",
+        about: "starting a daily price list, with the two builds of --twinds",
+        run: price_lists::run,
+    },
 ];
