@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::model::{Violation, check_laws};
 use super::round::Round;
-use super::sync::{await_equal, ensure_equal, new_history};
+use super::sync::{await_equal, ensure_equal_once_released, new_history};
 use super::{EQUAL_TWINS, FIRINGS, RULES_AGREE};
 use crate::agent::Agent;
 use crate::json::items;
@@ -144,7 +144,7 @@ impl Fridge {
             self.is_warm = is_warm;
             settle("a store rule agrees with the cluster's after a restore", || {
                 self.measure()?;
-                ensure_equal(restored, self.agent, &self.id)?;
+                ensure_equal_once_released(restored, self.agent, &self.id)?;
                 self.ensure_alarms(restored)
             });
         }

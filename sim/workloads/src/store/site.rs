@@ -8,7 +8,7 @@ use super::fridge::{Fridge, define_rules};
 use super::label::{Label, change_all, define_filter};
 use super::model::LineCut;
 use super::round::Round;
-use super::sync::ensure_equal;
+use super::sync::ensure_equal_once_released;
 use crate::agent::Agent;
 use crate::json::items;
 use crate::ledger::{Deadline, now, report, retry, set_deadline, settle, tally};
@@ -117,7 +117,7 @@ impl Store {
     fn check_restored(&mut self, restored: &Office) {
         for label in &self.labels {
             settle("box and cell converge after a restore", || {
-                ensure_equal(restored, &label.store_box.agent, &label.id).map(drop)
+                ensure_equal_once_released(restored, &label.store_box.agent, &label.id)
             });
         }
         self.fridges.iter_mut().for_each(|fridge| fridge.check_restored(restored));

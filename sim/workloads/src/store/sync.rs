@@ -10,7 +10,7 @@ use crate::office::Office;
 
 /// Fails unless a box's copy of the twin has the same `desired` and version as the cell's. Then waits until the box has
 /// saved its copy, and returns the local twin and the cell's properties.
-pub(super) fn ensure_equal(office: &Office, agent: &Agent, id: &str) -> anyhow::Result<(Value, Value)> {
+fn ensure_equal(office: &Office, agent: &Agent, id: &str) -> anyhow::Result<(Value, Value)> {
     let local = agent.twin(id)?;
     let properties = office.get(&format!("twins/{id}"))["properties"].take();
     let mut desired = properties["desired"].clone();
@@ -19,6 +19,12 @@ pub(super) fn ensure_equal(office: &Office, agent: &Agent, id: &str) -> anyhow::
     ensure!(is_equal, "the box has {local}, and the cell {properties}");
     agent.serve(id)?;
     Ok((local, properties))
+}
+
+/// Like [`ensure_equal`], after releasing the device, which is held if its box is ahead of a restored cell.
+pub(super) fn ensure_equal_once_released(office: &Office, agent: &Agent, id: &str) -> anyhow::Result<()> {
+    office.attempt("POST", &format!("twins/{id}/release"), Value::Null)?;
+    ensure_equal(office, agent, id).map(drop)
 }
 
 /// Waits until [`ensure_equal`] succeeds and no edit of the twin is pending. If a box restarts before saving the cell's
