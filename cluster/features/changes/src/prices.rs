@@ -59,11 +59,12 @@ impl PriceJumps {
     }
 }
 
-/// Whether a price moves by `factor` or more, to zero, or to the other sign.
+/// Whether a price moves by `factor` or more, to zero, or below zero. Correcting a negative price is no jump.
 pub(crate) fn moves_by(factor: f64, old: f64, new: f64) -> bool {
     // The margin covers rounding, as in 0.7 * 8.
     let factor = factor * (1.0 - 1e-6);
-    !(factor.recip()..factor).contains(&(new / old))
+    let is_correction = old < 0.0 && new > 0.0;
+    !is_correction && !(factor.recip()..factor).contains(&(new / old))
 }
 
 /// Recognises prices, by their names and by the units in the templates.
@@ -183,6 +184,8 @@ mod tests {
             (5.6, 0.7, true),
             (1.99, 0.0, true),
             (1.0, -1.0, true),
+            (-1.0, 2.49, false),
+            (-0.25, -25.0, true),
         ] {
             assert_eq!(moves_by(PRICE_FACTOR, old, new), jumps, "{old} to {new}");
         }
