@@ -55,14 +55,15 @@ impl FormerPrices {
         }
     }
 
-    /// Whether the row's patch of `desired` makes the price of any of its twins jump.
+    /// Whether the row's patch of `desired` may make the price of any of its twins jump. A negative price counts, since
+    /// it hides the lowest positive one.
     pub(super) fn has_jump(&self, row: usize, desired: &Value) -> bool {
         self.fields.iter().zip(&self.ranges).any(|(field, rows)| {
             let Some(range) = rows.get(row).copied().flatten() else { return false };
             let value = desired.at(&field.path);
             value
                 .and_then(|value| amount(value.into()))
-                .is_some_and(|new| range.iter().any(|old| moves_by(PRICE_FACTOR, *old, new)))
+                .is_some_and(|new| range.iter().any(|old| *old < 0.0 || moves_by(PRICE_FACTOR, *old, new)))
         })
     }
 }
